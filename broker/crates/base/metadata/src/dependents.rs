@@ -99,10 +99,10 @@ impl Dependent {
     pub fn message(&self) -> Message {
         let file = topic_of_file(&self.topic);
         match &self.part {
-            DependentPart::View => message!("the view {file}", file),
-            DependentPart::Query => message!("the query of {file}", file),
-            DependentPart::Pipeline(stage) => message!("the {stage} stage of {file}", stage, file),
-            DependentPart::Step(name) => message!("the plugin {name} of {file}", name, file),
+            DependentPart::View => message!("the view {file}"),
+            DependentPart::Query => message!("the query of {file}"),
+            DependentPart::Pipeline(stage) => message!("the {stage} stage of {file}"),
+            DependentPart::Step(name) => message!("the plugin {name} of {file}"),
         }
     }
 }
@@ -113,8 +113,8 @@ impl Conflict {
         let dependent = self.dependent.message();
         let cause = &self.cause;
         match self.dependent.part {
-            DependentPart::View => message!("{dependent} is deleted, because {cause}", dependent, cause),
-            _ => message!("{dependent} stops until its file is applied again, because {cause}", dependent, cause),
+            DependentPart::View => message!("{dependent} is deleted, because {cause}"),
+            _ => message!("{dependent} stops until its file is applied again, because {cause}"),
         }
     }
 }
@@ -130,7 +130,6 @@ impl Stop {
         };
         message!(
             "make the file of {file} fit the topics as they are now, and apply it, even if it is unchanged; {effect}",
-            file,
             effect = Message::from(effect)
         )
     }

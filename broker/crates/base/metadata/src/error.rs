@@ -305,22 +305,18 @@ impl ApplyError {
     pub fn message(&self) -> Message {
         match self {
             Self::TopicCollides { name, existing } => {
-                message!("Topic '{name}' collides with existing topic: {existing}", name, existing)
+                message!("Topic '{name}' collides with existing topic: {existing}")
             }
-            Self::IsView { view, source_topic } => message!(
-                "{view} is a view of {source_topic}, which has its records, partitions and configs",
-                view,
-                source_topic
-            ),
+            Self::IsView { view, source_topic } => {
+                message!("{view} is a view of {source_topic}, which has its records, partitions and configs")
+            }
             Self::HasView { topic, view } => message!(
                 "{topic} cannot be deleted, because {view} is a view of it; delete the view first, {how_to_override}",
-                topic,
-                view,
                 how_to_override = Message::from(HOW_TO_OVERRIDE)
             ),
-            Self::Config { key, reason } => message!("Invalid value for configuration {key}: {reason}", key, reason),
+            Self::Config { key, reason } => message!("Invalid value for configuration {key}: {reason}"),
             Self::PluginInUse { plugin, topic } => {
-                message!("plugin {plugin} is attached to topic {topic}; detach it first", plugin, topic)
+                message!("plugin {plugin} is attached to topic {topic}; detach it first")
             }
             Self::Request { reason } => reason.clone(),
             _ => self.to_string().into(),

@@ -108,13 +108,11 @@ impl Use<'_> {
         let name = &self.used.name;
         let of = &self.user.name;
         let (user, removed) = match self.attachment {
-            Some(attachment) => {
-                (message!("the plugin {plugin} of {of}", plugin = attachment.plugin.name, of), "plugin")
-            }
+            Some(attachment) => (message!("the plugin {plugin} of {of}", plugin = attachment.plugin.name), "plugin"),
             None if self.user.view_of.is_some() => {
                 return ApplyError::HasView { topic: name.clone(), view: of.clone() };
             }
-            None => (message!("the query of {of}", of), "query"),
+            None => (message!("the query of {of}"), "query"),
         };
         let other_way = if self.can_be_overridden() {
             message!(", {how_to_override}", how_to_override = Message::from(HOW_TO_OVERRIDE))
@@ -124,13 +122,9 @@ impl Use<'_> {
         ApplyError::request(message!(
             "{name} cannot be deleted, because it is {role} of {user}; first remove the {removed} from the file of {file} and \
              apply it, or delete {of}, too{other_way}",
-            name,
             role = Message::from(self.role),
-            user,
             removed = Message::from(removed),
-            file = crate::topic_of_file(of),
-            of,
-            other_way
+            file = crate::topic_of_file(of)
         ))
     }
 }
@@ -320,9 +314,7 @@ impl Image {
         let reason = message!(
             "{table} is the table of the plugin {name} of {user}, {rule}, {how_to_override}",
             table = after.name,
-            name,
             user = user.name,
-            rule,
             how_to_override = Message::from(HOW_TO_OVERRIDE)
         );
         Err(ApplyError::Config { key: key.to_owned(), reason })

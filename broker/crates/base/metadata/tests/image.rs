@@ -586,14 +586,6 @@ fn commands() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Returns all of a response but the own words of its messages, because a message is sent as its text.
-fn without_own_words(response: &Result<Response, ApplyError>) -> String {
-    let text = format!("{response:?}");
-    let mut parts = text.split("own_words: [");
-    let first = parts.next().unwrap();
-    std::iter::once(first).chain(parts.map(|part| part.split_once(']').unwrap().1)).collect()
-}
-
 proptest! {
     #[test]
     fn a_restored_snapshot_and_later_commands_give_the_same_image_as_all_commands(
@@ -612,7 +604,7 @@ proptest! {
             let (other, same_response) = restored.apply(index, &through_json);
             prop_assert_eq!(&response, &same_response);
             let received: Result<Response, ApplyError> = serde_json::from_slice(&serde_json::to_vec(&response).unwrap()).unwrap();
-            prop_assert_eq!(without_own_words(&received), without_own_words(&response));
+            prop_assert_eq!(&received, &response);
             delta::assert_complete(&whole, &next);
             (whole, restored) = (next, other);
         }

@@ -22,6 +22,9 @@
 //! (`model/rewrite.rs`). In a log that has had plugins, a batch counts as a retry if one of the producer's last five
 //! batches has the same last sequence and at least as many offsets.
 
+// The macros for messages name this crate.
+extern crate self as millrace_model;
+
 mod abridged;
 pub mod batch;
 pub mod builder;
@@ -56,8 +59,9 @@ pub use ids::{
 };
 pub use join::join_all;
 pub use log_limiter::LogLimiter;
-pub use message::{Message, Operand, OwnWords};
+pub use message::{Message, OwnMark, OwnWords};
 pub use millis::{duration_of, millis};
+pub use millrace_message_macros::{message, own_words};
 pub use mutex::lock;
 pub use ordering::IntoOrdered;
 pub use partitioner::{partition_of_key, usual_partitions_of_key};

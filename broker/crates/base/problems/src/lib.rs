@@ -192,7 +192,7 @@ impl Slot {
 
     /// Like [`Self::report`], for a cause whose details only those may see who may describe the cluster.
     pub fn report_with_details(&self, summary: &Message, details: &dyn Display, next_step: Message) {
-        self.put(None, message!("{summary}: {details}", summary, details), Some(summary.to_string()), next_step);
+        self.put(None, message!("{summary}: {details}"), Some(summary.to_string()), next_step);
     }
 
     /// Like [`Self::report`], for events that have no end of their own. The problem is listed until this time has passed without another report.

@@ -90,12 +90,10 @@ impl BucketHistory {
         }
         self.has_missed_object.fetch_or(source.is_missing(), Ordering::Relaxed);
         self.suspect(&source, DamagedRecords { at, start: from, end });
-        let cause =
-            message!("{offsets} of {name}-{partition} cannot be read: {source}", offsets, name, partition, source);
+        let cause = message!("{offsets} of {name}-{partition} cannot be read: {source}");
         let next_step = message!(
             "restore the object from an earlier version or from a copy of the bucket; if it is lost, move the readers to \
-             offset {end}, or delete the records before that offset",
-            end
+             offset {end}, or delete the records before that offset"
         );
         let mut damaged = lock(&self.damaged);
         let (offsets, slot) = damaged.entry(at).or_insert_with(|| {

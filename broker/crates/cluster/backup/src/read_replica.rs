@@ -230,10 +230,9 @@ impl ReadReplicas {
                     Ok(()) => replica.problem.clear(),
                     Err(Stoppage { cause, remedy }) if replica.failures >= FAILURES => {
                         let (original, url) = (replica.original, source.bucket.url());
-                        replica.problem.report(
-                            message!("it does not follow {original} in {url}: {cause}", original, url, cause),
-                            remedy.next_step(),
-                        );
+                        replica
+                            .problem
+                            .report(message!("it does not follow {original} in {url}: {cause}"), remedy.next_step());
                     }
                     Err(_) => {}
                 }

@@ -206,17 +206,14 @@ impl LagWatch {
         };
         let remedy = message!(
             "{action}; {name} then continues automatically. `millrace plugin refusals {topic}` shows the details",
-            action = Message::from(action),
-            name,
-            topic
+            action = Message::from(action)
         );
         // A full disk makes states, dead letters, outputs and coordinators fail, each with an error of its own.
         if self.task.io.cluster.problems().disks().has_full() {
             let space = "delete a topic, lower the retention of a topic, or add disk space";
             return message!(
                 "a disk is full, so {space}. If that does not help, {remedy}",
-                space = Message::from(space),
-                remedy
+                space = Message::from(space)
             );
         }
         remedy
@@ -229,21 +226,17 @@ impl LagWatch {
         let patience = STANDSTILL.1 + time_on_network(self.task.io.cluster.round_trip());
         let is_blocked = !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= patience);
         match &seen.failure {
-            Some((error, _)) => self.halted.report(
-                message!("the plugin is stopped in partition {partition}: {error}", partition, error),
-                self.remedy(),
-            ),
+            Some((error, _)) => {
+                self.halted.report(message!("the plugin is stopped in partition {partition}: {error}"), self.remedy())
+            }
             None if is_blocked => self.halted.report(
                 message!(
                     "the plugin is waiting for a producer's open transaction, which \
-                     begins at offset {end} of partition {partition}",
-                    end,
-                    partition
+                     begins at offset {end} of partition {partition}"
                 ),
                 message!(
                     "commit or abort that transaction, or wait until it times out; `millrace topic describe {topic}` \
-                     shows its id, its client and its age",
-                    topic
+                     shows its id, its client and its age"
                 ),
             ),
             None => self.halted.clear(),
@@ -260,29 +253,22 @@ impl LagWatch {
             seen.reason = self.reason(seen.since.1).or(failure).or(seen.reason.take());
         }
         let input = &self.task.keys.main.topic;
-        let of = if **input == *topic { Message::default() } else { message!(" of {input}", input) };
+        let of = if **input == *topic { Message::default() } else { message!(" of {input}") };
         let place = message!(
-            "the plugin is stopped at offset {offset} of partition {partition}{of}, whose end offset is {end}",
-            offset,
-            partition,
-            of,
-            end
+            "the plugin is stopped at offset {offset} of partition {partition}{of}, whose end offset is {end}"
         );
         // Before its own transaction, a task can wait for two of the plugin that fills its table.
         let patience = STANDSTILL.1 + 3 * time_on_network(self.task.io.cluster.round_trip());
         match &seen.reason {
-            Some(reason) => self.halted.report(message!("{place}: {reason}", place, reason), self.remedy()),
+            Some(reason) => self.halted.report(message!("{place}: {reason}"), self.remedy()),
             None if stood >= patience => self.halted.report(
                 message!(
                     "{place}. The plugin has reported no error, so it is waiting for its state to load, for an \
                      output topic, for its table, for a coordinator, or for its own code to return{full_disks}",
-                    place,
                     full_disks = Message::own(self.task.io.cluster.disks().explain(&""))
                 ),
                 message!(
-                    "fix the other listed problems first; `millrace plugin logs {topic}` shows what {name} is doing",
-                    topic,
-                    name
+                    "fix the other listed problems first; `millrace plugin logs {topic}` shows what {name} is doing"
                 ),
             ),
             None => {}

@@ -89,17 +89,11 @@ fn report(task: &Task, other: PartitionId) -> Slot {
     slot.report(
         message!(
             "a key is in the partitions {partition} and {other} of {topic}, and {name} has copied its older record \
-             last, so its outputs can have outdated or deleted rows",
-            partition,
-            other,
-            topic,
-            name
+             last, so its outputs can have outdated or deleted rows"
         ),
         message!(
             "attach {name} to a new topic with query = \"SELECT * FROM {topic}\", which has the current row of \
-             each key",
-            name,
-            topic
+             each key"
         ),
     );
     slot

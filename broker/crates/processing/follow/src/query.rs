@@ -92,7 +92,7 @@ impl OldRows {
                     error => self.io.cluster.disks().explain(error),
                 };
                 let cause =
-                    message!("the query writes no results, because the earlier rows cannot be deleted: {error}", error);
+                    message!("the query writes no results, because the earlier rows cannot be deleted: {error}");
                 halted.report(cause, "fix the cause; the query then continues automatically");
             }
             sleep(pause).await;

@@ -223,7 +223,7 @@ fn depends_on<'a>(image: &'a Image, attachment: (&'a Topic, &'a Follow), reader:
 fn list(held: &Slot, image: &Image, goals: &[Goal<'_>], took: Duration, standstill: Duration) {
     match goals.iter().find_map(|goal| goal.holder(image, took, standstill)) {
         Some((cause, next_step)) => {
-            held.report(message!("records wait, because the table is not complete: {cause}", cause), next_step);
+            held.report(message!("records wait, because the table is not complete: {cause}"), next_step);
         }
         None => held.clear(),
     }
@@ -235,24 +235,17 @@ fn source_behind(source: &Connector, topic: &str) -> (Message, Message) {
     let name = &source.name;
     let runs = || source.runs().map(|(_, run)| run).filter(|run| !run.has_caught_up);
     let (state, shown) = if runs().any(|run| run.state == RunState::Failed) {
-        (", because it has failed", message!("the error; fix that, and run `millrace connector restart {name}`", name))
+        (", because it has failed", message!("the error; fix that, and run `millrace connector restart {name}`"))
     } else if runs().any(|run| run.error().is_some()) {
         (", because an error stops it", "the error; fix that, and the source continues automatically".into())
     } else {
         (" since it was started", "whether it advances".into())
     };
     (
-        message!(
-            "the source {name}, which writes to {topic}, has not caught up{state}",
-            name,
-            topic,
-            state = Message::from(state)
-        ),
+        message!("the source {name}, which writes to {topic}, has not caught up{state}", state = Message::from(state)),
         message!(
             "`millrace connector status {name}` shows {shown}. To process the records with the rows that the table \
-             has, run `millrace connector pause {name}`",
-            name,
-            shown
+             has, run `millrace connector pause {name}`"
         ),
     )
 }
@@ -311,26 +304,17 @@ impl<'a> Goal<'a> {
         }
         if let Some(error) = &self.error {
             return Some((
-                message!("the offsets of {topic} cannot be read: {error}", topic, error),
-                message!(
-                    "fix the listed problems of the nodes, and of the topics {topic} and __consumer_offsets",
-                    topic
-                ),
+                message!("the offsets of {topic} cannot be read: {error}"),
+                message!("fix the listed problems of the nodes, and of the topics {topic} and __consumer_offsets"),
             ));
         }
         let (partition, offset) = self.position.0?;
         let Some(Writer { name, .. }) = &self.condition.writer else {
             return Some((
-                message!(
-                    "an open transaction begins at offset {offset} of partition {partition} of {topic}",
-                    offset,
-                    partition,
-                    topic
-                ),
+                message!("an open transaction begins at offset {offset} of partition {partition} of {topic}"),
                 message!(
                     "commit or abort that transaction, or wait until it times out; `millrace topic describe {topic}` \
-                     shows its id, its client and its age",
-                    topic
+                     shows its id, its client and its age"
                 ),
             ));
         };
@@ -343,21 +327,16 @@ impl<'a> Goal<'a> {
                 "is not processing its records",
                 message!(
                     "fix the listed problems of {name}; `millrace plugin refusals {topic}` shows why it has stopped",
-                    name,
                     topic = name.topic()
                 ),
             )
         } else {
-            ("is behind", message!("wait until {name} has caught up, or raise its `rate` limit if it has one", name))
+            ("is behind", message!("wait until {name} has caught up, or raise its `rate` limit if it has one"))
         };
         Some((
             message!(
                 "{name} in partition {partition} of {topic} {state}, at offset {offset}",
-                name,
-                partition,
-                topic,
-                state = Message::from(state),
-                offset
+                state = Message::from(state)
             ),
             next_step,
         ))

@@ -490,8 +490,7 @@ impl Timekeeper {
         self.has_failed = true;
         let cause = message!(
             "the plugin cannot close the windows or fire the timers of partition {partition}: {reason}",
-            partition = task.at.partition,
-            reason
+            partition = task.at.partition
         );
         self.halted.report_for(FAILURE_LISTED, cause, "fix the cause; the plugin then continues automatically");
         FollowError::Halted { reason, record: None }
@@ -509,17 +508,14 @@ impl Timekeeper {
         let follow = &task.chain.main.follow;
         let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
             Some(dead_letter_topic) => {
-                message!("they were written to the dead-letter topic {dead_letter_topic}", dead_letter_topic)
+                message!("they were written to the dead-letter topic {dead_letter_topic}")
             }
             None => {
                 "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin".into()
             }
         };
         let cause = message!(
-            "records of partition {partition} arrived after their windows had closed ({total} so far); {fate}",
-            partition,
-            total,
-            fate
+            "records of partition {partition} arrived after their windows had closed ({total} so far); {fate}"
         );
         let keys = if self.query.is_some() {
             "`grace` under [query] in the topic file. If they come after a pause, raise `upstream-idle` and `idle-timeout` there"
@@ -531,7 +527,6 @@ impl Timekeeper {
         let next_step = message!(
             "`millrace plugin refusals {topic}` shows how late the records \
              are. To include such records, raise {keys}",
-            topic,
             keys = Message::from(keys)
         );
         self.late.report_for(LATE_LISTED, cause, next_step);

@@ -136,8 +136,7 @@ impl CheckedTable {
             Ok(rows) if rows > 0 && deadline.is_some() && !repeats_tombstones(topic) => self.hidden_rows.report(
                 message!(
                     "compaction cannot erase {rows} deleted rows, because their tombstones are in other partitions. \
-                     Plugins, queries and look-ups no longer find these rows, but consumers do",
-                    rows
+                     Plugins, queries and look-ups no longer find these rows, but consumers do"
                 ),
                 message!(
                     "set {key}=topic for {topic}, and the broker deletes them where they are",
@@ -149,8 +148,7 @@ impl CheckedTable {
             // A single failure can be a change of a leader.
             Err(error) if self.failures > 1 && (deadline.is_some() || repeats_tombstones(topic)) => {
                 let cause = message!(
-                    "its tombstones stay, and do not reach rows in other partitions, because their check fails: {error}",
-                    error
+                    "its tombstones stay, and do not reach rows in other partitions, because their check fails: {error}"
                 );
                 self.hidden_rows.report(
                     cause,

@@ -128,24 +128,22 @@ impl Survey {
                 Activity::Paused => ("is paused".into(), message!("run `{command}`", command = name.resume_command())),
                 Activity::Leaderless => (
                     "has no leader".into(),
-                    message!("start a node that has a replica of partition {partition} of {topic}", partition, topic),
+                    message!("start a node that has a replica of partition {partition} of {topic}"),
                 ),
                 Activity::Waiting if it.progress.has_open_windows => (
                     "has open windows and receives no records that close them".into(),
                     message!("set `idle-timeout` {place}", place = name.place_of_options()),
                 ),
                 Activity::Waiting => (
-                    message!("is waiting for the plugins that write to {topic}", topic),
-                    message!("fix the listed problems of the plugins that write to {topic}", topic),
+                    message!("is waiting for the plugins that write to {topic}"),
+                    message!("fix the listed problems of the plugins that write to {topic}"),
                 ),
                 Activity::Reading if stands => (
                     "is not processing its records".into(),
                     message!(
                         "end any open transaction in {topic}, or run `millrace plugin refusals {file}` to see why \
                          {name} has stopped",
-                        topic,
-                        file = name.topic(),
-                        name
+                        file = name.topic()
                     ),
                 ),
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= HELD.0 => (
@@ -155,7 +153,7 @@ impl Survey {
                 ),
                 Activity::Reading | Activity::CaughtUp => (
                     "receives only records with old timestamps".into(),
-                    message!("check the timestamps that the producers of {topic} set", topic),
+                    message!("check the timestamps that the producers of {topic} set"),
                 ),
             };
             let lag = match slowest {
@@ -165,12 +163,7 @@ impl Survey {
             Some((
                 message!(
                     "windows cannot close, because an upstream plugin holds back the stream time: \
-                     {name} in partition {partition} of {topic} {state}, and {lag}",
-                    name,
-                    partition,
-                    topic,
-                    state,
-                    lag
+                     {name} in partition {partition} of {topic} {state}, and {lag}"
                 ),
                 next_step,
             ))
@@ -276,8 +269,7 @@ async fn run(
             }
             Err(error) => (succeeded.elapsed() >= HELD.0).then(|| {
                 let cause = message!(
-                    "windows cannot close, because the stream times of the upstream plugins cannot be read: {error}",
-                    error
+                    "windows cannot close, because the stream times of the upstream plugins cannot be read: {error}"
                 );
                 (cause, "fix the listed problems of the nodes and of the topic __consumer_offsets".into())
             }),

@@ -61,8 +61,8 @@ impl AbsentFields {
 fn named(fields: &[&str]) -> Message {
     let first = fields.iter().take(NAMED).map(|field| format!("{field:.200}")).join(", ");
     match fields.len() {
-        1 => message!("the field {first}", first),
-        ..=NAMED => message!("the fields {first}", first),
-        all => message!("the fields {first} and {more} more", first, more = all - NAMED),
+        1 => message!("the field {first}"),
+        ..=NAMED => message!("the fields {first}"),
+        all => message!("the fields {first} and {more} more", more = all - NAMED),
     }
 }

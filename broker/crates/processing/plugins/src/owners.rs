@@ -108,7 +108,7 @@ impl Probe for Owners {
     fn check(&self) {
         match self.missing_right() {
             Some(reason) => self.problem.report(
-                message!("processing has stopped, because {reason}", reason),
+                message!("processing has stopped, because {reason}"),
                 "grant the missing right, and processing continues automatically. Alternatively, a user who has the \
                  right can take over this owner's plugins on the topic, by changing a setting of each of them and \
                  applying the topic file",

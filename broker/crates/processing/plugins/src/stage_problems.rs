@@ -37,7 +37,7 @@ impl StageProblems {
     pub fn started(&self, error: Option<&AttachmentError>) {
         let Some(error) = error else { return self.start.clear() };
         self.start.report(
-            message!("the plugins of the topic cannot start, so clients get a retriable error: {error}", error),
+            message!("the plugins of the topic cannot start, so clients get a retriable error: {error}"),
             "fix the cause, or apply a corrected topic file; the broker tries to \
              start the plugins again with the next batch",
         );
@@ -47,7 +47,7 @@ impl StageProblems {
     pub fn unavailable(&self, reason: &str) {
         self.batches.report_for(
             RETRIED_WITHIN,
-            message!("the plugins of the topic cannot run, so clients get a retriable error: {reason}", reason),
+            message!("the plugins of the topic cannot run, so clients get a retriable error: {reason}"),
             message!("fix the cause; `millrace plugin refusals {topic}` shows the details", topic = self.topic),
         );
     }
@@ -56,8 +56,7 @@ impl StageProblems {
     /// show those.
     pub fn dropped(&self, context: &StageContext, plugin: &PluginReference, records: u64) {
         if self.is_view && records > 0 {
-            let offset =
-                context.offsets.of(0).map(|offset| message!(" at offset {offset}", offset)).unwrap_or_default();
+            let offset = context.offsets.of(0).map(|offset| message!(" at offset {offset}")).unwrap_or_default();
             let partition = context.partition;
             let topic = &self.topic;
             self.dropped.report_for(
@@ -65,16 +64,11 @@ impl StageProblems {
                 message!(
                     "the view drops the records that the plugin {plugin} rejects or fails on, so \
                      its consumers do not get them. Most recently it dropped {records} of the records in the \
-                     batch{offset} of partition {partition}",
-                    plugin,
-                    records,
-                    offset,
-                    partition
+                     batch{offset} of partition {partition}"
                 ),
                 message!(
                     "`millrace plugin refusals {topic}` shows the reasons. Change the plugin's config so that it \
-                     accepts these records, or set on-fault = \"halt\" so that the view stops at them instead",
-                    topic
+                     accepts these records, or set on-fault = \"halt\" so that the view stops at them instead"
                 ),
             );
         }
@@ -88,15 +82,12 @@ impl StageProblems {
     /// Notes a batch that the plugins have refused for good. A producer gets the reason, but the consumers of a view stand before that batch.
     pub fn refused(&self, context: &StageContext, reason: &str) {
         if self.is_view {
-            let offset =
-                context.offsets.of(0).map(|offset| message!(" at offset {offset}", offset)).unwrap_or_default();
+            let offset = context.offsets.of(0).map(|offset| message!(" at offset {offset}")).unwrap_or_default();
             self.batches.report_for(
                 RETRIED_WITHIN,
                 message!(
                     "the consumers of the view cannot read past the batch{offset} of partition {partition}: {reason}",
-                    offset,
-                    partition = context.partition,
-                    reason
+                    partition = context.partition
                 ),
                 message!(
                     "change the plugin's config or its `on-fault` policy in the topic file; \

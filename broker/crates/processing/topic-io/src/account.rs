@@ -267,11 +267,8 @@ impl Account {
             Some((principal, limit)) => {
                 let owner = principal.escape_debug();
                 let rate = limit.granted_in(Duration::from_secs(1));
-                let mut cause = message!(
-                    "the producer_byte_rate of {owner}, {rate} bytes a second, slows the task down",
-                    owner,
-                    rate
-                );
+                let mut cause =
+                    message!("the producer_byte_rate of {owner}, {rate} bytes a second, slows the task down");
                 if state.wanted > amount(&limit, TARGET) {
                     cause.push(&message!(
                         "; it saves up for {bytes} bytes that must be written at once",

@@ -54,20 +54,24 @@ impl Authorizer {
 }
 
 impl HiddenTopics<'_> {
-    /// Returns the text of a message for the caller.
-    pub fn render(&self, message: &Message) -> String {
-        message.render(&|operand| self.hide(operand))
+    /// Replaces the hidden names in a foreign text or in a name.
+    pub fn hide(&self, text: &str) -> String {
+        self.render(&text.to_owned().into())
     }
 
-    /// Replaces the hidden names in an operand, and the names of the internal topics and the steps that contain one.
-    pub fn hide(&self, text: &str) -> String {
+    /// Returns the text of a message without the hidden names, and without the internal topics and the steps that contain one.
+    pub fn render(&self, message: &Message) -> String {
         if !self.authorizer.hides_topics_from(self.caller) {
-            return text.to_owned();
+            return message.to_string();
         }
-        let mut shown = String::with_capacity(text.len());
-        for piece in text.split_inclusive(is_separator) {
+        let mut shown = String::with_capacity(message.len());
+        let mut start = 0;
+        for piece in message.split_inclusive(is_separator) {
             let word = piece.trim_end_matches(is_separator).trim_end_matches('.');
-            let is_hidden = self.topics_in(word).into_iter().any(|name| self.is_hidden(name));
+            // Own words can complete a name, as in `{topic}.dlq`, so a word with any part of an operand is searched.
+            let is_own = message.is_own(start..start + word.len());
+            let is_hidden = !is_own && self.topics_in(word).into_iter().any(|name| self.is_hidden(name));
+            start += piece.len();
             shown.push_str(if is_hidden { HIDDEN } else { word });
             shown.push_str(piece.get(word.len()..).unwrap_or_default());
         }

@@ -56,7 +56,6 @@ impl PluginService {
         if let Some((marked, stop)) = stop.filter(|_| action == FollowAction::Resume) {
             let reason = message!(
                 "{name} has stopped, because {cause}; {next_step}",
-                name,
                 cause = stop.cause,
                 next_step = stop.next_step(marked)
             );

@@ -233,8 +233,7 @@ impl Topic {
                 "the query of {query} keeps state for the keys in each partition of {source}, so a key that moves to a new \
                  partition would count as two; {advice}",
                 query = mark.topic,
-                source = self.name,
-                advice
+                source = self.name
             )));
         }
         match self.query().filter(|query| query.is_updating) {

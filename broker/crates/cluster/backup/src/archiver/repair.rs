@@ -60,13 +60,7 @@ pub(super) async fn run(job: &Job) -> Result<Option<Stored>, JobError> {
 /// Lists the repair of the parts with these offsets.
 pub(super) fn report(job: &Job, Range { start, end }: Range<Offset>, reason: &str) {
     let name = job.handle.name();
-    let cause = message!(
-        "the offsets {start} to {last} of {name} were uploaded again: {reason}",
-        start,
-        last = end.plus(-1),
-        name,
-        reason
-    );
+    let cause = message!("the offsets {start} to {last} of {name} were uploaded again: {reason}", last = end.plus(-1));
     job.context().cluster.problems().report_repair(Repaired::Object, ProblemSubject::topic(job.handle.topic()), cause);
 }
 

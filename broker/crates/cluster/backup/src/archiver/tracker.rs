@@ -397,8 +397,7 @@ impl Tracker {
         } else if let Some((cause, next_step)) = fault {
             let cause = message!(
                 "The records of partition {partition} in the bucket cannot be updated: {cause}",
-                partition = handle.index(),
-                cause
+                partition = handle.index()
             );
             (Code::ArchiveStalled, cause, *next_step)
         } else {

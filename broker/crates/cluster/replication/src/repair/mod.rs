@@ -78,7 +78,6 @@ fn report_rebuilt(cluster: &ClusterHandle, handle: &PartitionHandle) {
     for file in handle.take_rebuilt_files() {
         let cause = message!(
             "the file {file} of {partition} was missing or damaged, and was rebuilt from the records",
-            file,
             partition = handle.name()
         );
         cluster.problems().report_repair(Repaired::DerivedFile, subject(handle), cause);
@@ -223,9 +222,6 @@ impl Repair {
             let (offsets, node) = (self.describe(&awaited), self.cluster.node_id());
             let cause = message!(
                 "{offsets} are damaged on node {node}, and {obstacle}{effect}",
-                offsets,
-                node,
-                obstacle,
                 effect = Message::from(effect)
             );
             self.problems.damaged.report(
@@ -242,8 +238,7 @@ impl Repair {
         let cause = message!(
             "the log of {partition} on node {node} is damaged, and its repair has failed: {error}",
             partition = self.handle.name(),
-            node = self.cluster.node_id(),
-            error
+            node = self.cluster.node_id()
         );
         self.problems
             .damaged
@@ -254,8 +249,7 @@ impl Repair {
         let cause = message!(
             "{offsets} were missing or damaged on node {node}, and were copied from {source}",
             offsets = self.describe(&[offsets]),
-            node = self.cluster.node_id(),
-            source
+            node = self.cluster.node_id()
         );
         self.cluster.problems().report_repair(Repaired::Records, subject(&self.handle), cause);
     }

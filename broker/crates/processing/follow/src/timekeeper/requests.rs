@@ -73,8 +73,7 @@ async fn run(io: Arc<TopicIo>, mut rest: Rest, latest: watch::Sender<Option<Requ
             }
             Err(error) if succeeded.elapsed() >= HELD.0 => held.report(
                 message!(
-                    "the stream time cannot advance, because the offsets of the later steps cannot be read: {error}",
-                    error
+                    "the stream time cannot advance, because the offsets of the later steps cannot be read: {error}"
                 ),
                 "fix the listed problems of the nodes and of the topic __consumer_offsets",
             ),

@@ -72,14 +72,13 @@ fn standing(survey: &Survey, image: &Image) -> Option<(Message, Message)> {
             _ => return None,
         };
         let holder = match name {
-            StepName::Plugin { topic, name } => message!("the plugin {name} of {topic}", name, topic),
-            StepName::Query { topic, .. } => message!("the query of {topic}", topic),
+            StepName::Plugin { topic, name } => message!("the plugin {name} of {topic}"),
+            StepName::Query { topic, .. } => message!("the query of {topic}"),
             StepName::Feed { .. } => name.to_string().into(),
         };
         Some((
             message!(
                 "windows cannot close, because they wait for the results of {holder}, which {state}",
-                holder,
                 state = Message::from(state)
             ),
             next_step,

@@ -58,7 +58,7 @@ impl TypingProblems {
             );
             slot.report_for(
                 LISTED,
-                message!("the plugin {plugin} expects JSON, but received a value that {looks}", plugin, looks),
+                message!("the plugin {plugin} expects JSON, but received a value that {looks}"),
                 next,
             );
         }
@@ -68,8 +68,7 @@ impl TypingProblems {
     pub fn untagged(&self, id: i32) {
         let cause = message!(
             "a record uses the schema {id}, which has none of the tags that a plugin is \
-             configured to hide, so all its fields pass in clear text",
-            id
+             configured to hide, so all its fields pass in clear text"
         );
         let next = "register a schema version with the plugin's `tags` in the outside schema registry, or list the \
             paths of the fields under `fields` in the plugin's config";

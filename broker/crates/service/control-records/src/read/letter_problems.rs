@@ -51,13 +51,12 @@ impl WatchedTopic {
         let cause = match (count, is_exact) {
             (0, _) => return self.pending.clear(),
             (1, true) => "1 dead letter is waiting for a redrive".into(),
-            (_, true) => message!("{count} dead letters are waiting for a redrive", count),
-            (_, false) => message!("up to {count} dead letters are waiting for a redrive", count),
+            (_, true) => message!("{count} dead letters are waiting for a redrive"),
+            (_, false) => message!("up to {count} dead letters are waiting for a redrive"),
         };
         let next_step = message!(
             "`millrace dead-letters list {name}` shows why their records have failed. Fix the cause and run `millrace \
-             dead-letters redrive {name}`, or give them up with `millrace dead-letters discard {name} --all`",
-            name
+             dead-letters redrive {name}`, or give them up with `millrace dead-letters discard {name} --all`"
         );
         self.pending.report(cause, next_step);
     }

@@ -141,7 +141,7 @@ impl WatchedReader {
              retention.ms or retention.bytes, or in a compacted topic of delete.retention.ms",
             partitions = named(partitions)
         );
-        self.expiring.report(cause, message!("raise the retention of the topic to gain time; {next_step}", next_step));
+        self.expiring.report(cause, message!("raise the retention of the topic to gain time; {next_step}"));
     }
 
     fn report(&self, trouble: Option<ReaderTrouble>, backlog: &Backlog, next_step: &Message) {
@@ -162,7 +162,7 @@ impl WatchedReader {
         }
         match trouble {
             Some(ReaderTrouble::Growing(lag)) => {
-                let summary = message!("the lag keeps growing, and is now {lag} offsets", lag);
+                let summary = message!("the lag keeps growing, and is now {lag} offsets");
                 self.growing.report_with_details(&summary, backlog, next_step.clone());
             }
             _ => self.growing.clear(),
@@ -218,8 +218,7 @@ pub(super) fn describe(
             ProblemSubject::Sink { connector: name.clone(), topic: topic.to_owned() },
             message!(
                 "check with `millrace connector status {name}` that the connector is running; if it is, raise \
-                 tasks.max in its config, or speed up the target system",
-                name
+                 tasks.max in its config, or speed up the target system"
             ),
         ),
         _ => {
@@ -237,7 +236,7 @@ pub(super) fn describe(
         }
     };
     let of_hold = backlog.holds.iter().find_map(|hold| match hold {
-        Hold::Halted { problem } => Some(message!("fix the listed problem {problem} first", problem)),
+        Hold::Halted { problem } => Some(message!("fix the listed problem {problem} first")),
         Hold::Quota { .. } => Some("raise the quota of the client; `millrace quota list` shows it".into()),
         Hold::PendingOffsets { .. } => {
             Some("let the producer end its transaction, or end it with `millrace transaction abort`".into())

@@ -106,7 +106,7 @@ impl TopicService {
             warnings.extend(unset.map(|key| format!("{name} does not set {key:.100}, so there is nothing to delete")));
             warnings.extend(lost_history(topic, &after, &image));
         } else {
-            stops.push(message!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}", name));
+            stops.push(message!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}"));
             hazards
                 .iter_mut()
                 .for_each(|hazard| hazard.text = format!("{name} keeps fewer records with these configs"));

@@ -103,10 +103,8 @@ fn list_lost_end(cluster: &ClusterHandle, dirs: &DataDirs, replica: &PartitionHa
         let cause = message!(
             "the records of {topic}-{partition} from offset {offset} on may have been missing on node {node}, and are \
              copied from the leader",
-            topic,
             partition = replica.index(),
-            offset = replica.log_end(),
-            node
+            offset = replica.log_end()
         );
         cluster.problems().report_repair(Repaired::Records, ProblemSubject::topic(topic), cause);
     }

@@ -71,7 +71,6 @@ fn list_missing(cluster: &ClusterHandle, files: &ReservingFiles, slots: &mut BTr
         slot.report(
             message!(
                 "the topic does not exist, and no client can create it, because {file} {reason}",
-                file,
                 reason = Message::from(reason.description())
             ),
             "create it with `millrace apply` and that file, or remove the file",

@@ -112,8 +112,7 @@ fn stale_partitions(stale: &[StalePartition]) -> Option<Finding> {
         cause: message!(
             "the restore points repeat an older state of {partitions}, so a restore can tear transactions that \
              touch them{whole}",
-            partitions = abridged(&named, MOST_NAMED, ", "),
-            whole
+            partitions = abridged(&named, MOST_NAMED, ", ")
         ),
         next_step:
             "bring these partitions back; `millrace bucket revive` does that from the bucket if all their replicas are \
@@ -194,7 +193,6 @@ fn other(node: NodeId, url: &str, known: &ClusterBucket, obstacle: Option<&str>)
         cause: message!(
             "the cluster has the bucket {known}, but the node file has {url}, so no restore points are made{obstacle}",
             known = known.url,
-            url,
             obstacle = because(obstacle)
         ),
         next_step:
@@ -216,8 +214,7 @@ fn unavailable(error: &BucketError) -> Finding {
         subject: ProblemSubject::Bucket,
         cause: message!(
             "requests to the bucket fail, so restore points and the readers of history wait, and the disks keep the new \
-             records of tiered topics: {error}",
-            error
+             records of tiered topics: {error}"
         ),
         next_step: message!(
             "{first}; `millrace bucket check --config FILE` tests the bucket from a node",
@@ -232,8 +229,7 @@ fn lost(url: &str) -> Finding {
         subject: ProblemSubject::Bucket,
         cause: message!(
             "the cluster has used {url}, but the object `head` is missing there, so nothing is written to the bucket, and \
-             the disks keep the new records of tiered topics",
-            url
+             the disks keep the new records of tiered topics"
         ),
         next_step:
             "mount the volume, correct the endpoint in [bucket] or put the objects back, and the cluster continues \
@@ -249,7 +245,6 @@ fn fenced(url: &str, obstacle: Option<&str>) -> Finding {
         subject: ProblemSubject::Bucket,
         cause: message!(
             "this cluster no longer writes to {url}, so it has no backup{obstacle}",
-            url,
             obstacle = because(obstacle)
         ),
         next_step:

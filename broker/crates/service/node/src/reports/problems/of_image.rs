@@ -62,8 +62,7 @@ fn fenced(node: NodeId) -> Finding {
             .into(),
         next_step: message!(
             "start the node, or read its log if it is running. If it is permanently lost, run `millrace \
-             cluster drain {node}` and then `millrace cluster unregister {node}`",
-            node
+             cluster drain {node}` and then `millrace cluster unregister {node}`"
         ),
     }
 }
@@ -94,15 +93,13 @@ fn offline(topic: &Topic) -> Option<Finding> {
         subject: ProblemSubject::topic(&topic.name),
         cause: message!(
             "these partitions have no leader, so clients can neither produce \
-             to them nor consume from them: {partitions}",
-            partitions
+             to them nor consume from them: {partitions}"
         ),
         next_step: match nodes.is_empty() {
             true => unclean.into(),
             false => message!(
                 "start or repair these nodes, which have all committed records: {nodes}. If these nodes are \
                  permanently lost, {unclean}",
-                nodes,
                 unclean = Message::from(unclean)
             ),
         },
@@ -118,10 +115,9 @@ fn under_min_isr(topic: &Topic, image: &Image) -> Option<Finding> {
         subject: ProblemSubject::topic(&topic.name),
         cause: message!(
             "these partitions have fewer in-sync replicas than min.insync.replicas, so \
-             they reject producers that use acks=all: {partitions}",
-            partitions
+             they reject producers that use acks=all: {partitions}"
         ),
-        next_step: message!("start or repair these nodes, whose replicas are not in sync: {nodes}", nodes),
+        next_step: message!("start or repair these nodes, whose replicas are not in sync: {nodes}"),
     })
 }
 
@@ -162,15 +158,12 @@ fn too_few_replicas(topic: &Topic, factor: usize, image: &Image) -> Option<Findi
         subject: ProblemSubject::topic(&topic.name),
         cause: message!(
             "some partitions of this internal topic have only {least} of {wanted} replicas, so the \
-             loss of one node can stop the features that depend on the topic",
-            least,
-            wanted
+             loss of one node can stop the features that depend on the topic"
         ),
         next_step: message!(
             "if the cluster does not add the replicas automatically, run `millrace \
              cluster reassign {topic} --replication-factor {wanted}`",
-            topic = topic.name,
-            wanted
+            topic = topic.name
         ),
     })
 }
@@ -181,11 +174,10 @@ fn not_regained(image: &Image) -> Option<Finding> {
     Some(Finding {
         code: Code::TooFewReplicas,
         subject: ProblemSubject::other("restored topics"),
-        cause: message!("these topics have fewer replicas than before the cluster was restored: {topics}", topics),
+        cause: message!("these topics have fewer replicas than before the cluster was restored: {topics}"),
         next_step: message!(
             "start nodes until the cluster has {brokers} brokers, and run `millrace cluster rebalance` if it does not add \
-             the replicas automatically; or choose fewer with `millrace cluster reassign TOPIC --replication-factor N`",
-            brokers
+             the replicas automatically; or choose fewer with `millrace cluster reassign TOPIC --replication-factor N`"
         ),
     })
 }
@@ -195,35 +187,35 @@ fn stopped(topic: &Topic, stop: &Stop) -> Finding {
     let (subject, part) = match &stop.part {
         DependentPart::Step(name) => (ProblemSubject::plugin(file, name), "the plugin".into()),
         DependentPart::Pipeline(stage) => {
-            (ProblemSubject::topic_part(file, &format!("{stage} stage")), message!("the {stage} stage", stage))
+            (ProblemSubject::topic_part(file, &format!("{stage} stage")), message!("the {stage} stage"))
         }
         DependentPart::Query | DependentPart::View => (ProblemSubject::topic(file), "the query".into()),
     };
-    let cause = message!("{part} has stopped, because {cause}", part, cause = stop.cause);
+    let cause = message!("{part} has stopped, because {cause}", cause = stop.cause);
     Finding { code: Code::DependentStopped, subject, cause, next_step: stop.next_step(&topic.name) }
 }
 
 fn failed_runs(connector: &Connector) -> Vec<Finding> {
     let name = &connector.name;
-    let logs = message!("`millrace connector logs {name}` shows the details", name);
-    let restart = message!("fix the cause, and then run `millrace connector restart {name}`; {logs}", name, logs);
+    let logs = message!("`millrace connector logs {name}` shows the details");
+    let restart = message!("fix the cause, and then run `millrace connector restart {name}`; {logs}");
     let findings = connector.runs().filter_map(|(id, run)| {
         let (cause, next_step) = match (run.state, run.error()) {
             (RunState::Failed, reason) => {
                 let reason =
                     reason.map_or_else(|| "no reason is known".into(), |reason| Message::from(reason.to_owned()));
-                (message!("the connector has failed: {reason}", reason), restart.clone())
+                (message!("the connector has failed: {reason}"), restart.clone())
             }
             (_, Some(reason)) if run.kind_of_trace() == Some(TraceKind::PartlyStopped) => {
                 (reason.to_owned().into(), restart.clone())
             }
             (_, Some(reason)) => (
-                message!("the connector is making no progress: {reason}", reason),
-                message!("fix the cause, and the connector continues automatically; {logs}", logs),
+                message!("the connector is making no progress: {reason}"),
+                message!("fix the cause, and the connector continues automatically; {logs}"),
             ),
             _ if run.broker.is_none() && connector.target == TargetState::Running => (
                 "no broker is available to run the connector".into(),
-                connector.spec.node.map_or_else(|| "start a broker".into(), |node| message!("start node {node}", node)),
+                connector.spec.node.map_or_else(|| "start a broker".into(), |node| message!("start node {node}")),
             ),
             _ => return None,
         };
