@@ -75,12 +75,9 @@ impl Flusher {
             partition.flushed_to(synced);
             return Ok(());
         };
-        let job = move || (task.run(), files);
-        let (flushed, _files) = partition
-            .options
-            .timed(Phase::Fsync, partition.lanes().syncs.call(job))
-            .await
-            .ok_or(AppendError::NotLeader)?;
+        let flushed = partition.lanes().syncs.flush(task, files);
+        let flushed = partition.options.timed(Phase::Fsync, flushed).await;
+        let (flushed, _files) = flushed.ok().ok_or(AppendError::NotLeader)?;
         let flushed = match flushed {
             Ok(flushed) => flushed,
             // The first failure was logged with its cause.

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 const TICK: Duration = Duration::from_secs(1);
 /// The interval for checks of retention on a full disk.
 const RETENTION_WHEN_FULL: Duration = Duration::from_secs(2);
-/// The interval for closing the files of unused logs.
+/// The interval for closing the files of unused logs, and for emptying the sync journals.
 const CLOSE_UNUSED_FILES: Duration = Duration::from_secs(60);
 
 /// The configurable intervals of housekeeping.
@@ -95,6 +95,7 @@ impl Partitions {
                 since_closing = Duration::ZERO;
                 let files = Arc::clone(self.options().dirs.first().files());
                 self.options().offload.run(Box::new(move || files.close_unused()));
+                self.local().lanes.all().for_each(|lanes| lanes.syncs.empty_journal());
             }
             if since_checkpoint >= intervals.checkpoint {
                 since_checkpoint = Duration::ZERO;

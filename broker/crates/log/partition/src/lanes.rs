@@ -3,8 +3,9 @@
 
 use super::deletion::checkpoint::StartCheckpoint;
 use super::heavy::HeavyWork;
+use super::shared_syncs::SharedSyncs;
 use millrace_model::{IntoOrdered as _, Offload, lock};
-use millrace_storage::data_dir::{DataDirs, DirIndex};
+use millrace_storage::data_dir::{DataDir, DataDirs, DirIndex};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
@@ -31,7 +32,7 @@ pub(super) struct Lanes {
     pub(super) truncations: Semaphore,
     pub(super) timed_flushes: Semaphore,
     pub(super) retentions: Semaphore,
-    pub(super) syncs: Arc<dyn Offload>,
+    pub(super) syncs: Arc<SharedSyncs>,
     pub(super) reads: Arc<dyn Offload>,
     /// Searches by timestamp. They decompress batches, but must not hold the permits of the node while they read.
     pub(super) searches: HeavyWork,
@@ -45,13 +46,14 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    fn new(offload: &Arc<dyn Offload>) -> Self {
+    fn new(dir: &DataDir, offload: &Arc<dyn Offload>) -> Self {
+        let syncs = SharedSyncs::new(Arc::clone(dir.journal()), Lane::over(offload, SYNCS), Arc::clone(offload));
         Self {
             appends: Semaphore::new(APPENDS),
             truncations: Semaphore::new(DIRECTORY_JOBS),
             timed_flushes: Semaphore::new(TIMED_FLUSHES),
             retentions: Semaphore::new(RETENTIONS),
-            syncs: Lane::over(offload, SYNCS),
+            syncs: Arc::new(syncs),
             reads: Lane::over(offload, WAITS),
             searches: HeavyWork::new("time-searches", Arc::clone(offload)),
             changes: Lane::over(offload, WAITS),
@@ -72,8 +74,12 @@ pub(super) struct AllLanes {
 
 impl AllLanes {
     pub(super) fn new(dirs: &DataDirs, offload: &Arc<dyn Offload>) -> Self {
-        let further = dirs.iter().skip(1).map(|(dir, _)| (dir, Lanes::new(offload))).into_map();
-        Self { first: Lanes::new(offload), further }
+        let further = dirs.iter().skip(1).map(|(index, dir)| (index, Lanes::new(dir, offload))).into_map();
+        Self { first: Lanes::new(dirs.first(), offload), further }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Lanes> {
+        std::iter::once(&self.first).chain(self.further.values())
     }
 
     pub(super) fn of(&self, dir: DirIndex) -> &Lanes {

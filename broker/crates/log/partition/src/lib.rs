@@ -96,6 +96,7 @@ mod read_request;
 mod removal;
 mod replica;
 mod scrub;
+mod shared_syncs;
 pub mod stage;
 mod stalls;
 mod state;

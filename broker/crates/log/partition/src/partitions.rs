@@ -23,7 +23,7 @@ use millrace_config::kafka_keys::{
     BrokerKeys, RetentionHold, TableRules, TopicSettings, is_synced_topic, may_change_table_rules, retention_holds,
     table_rules,
 };
-use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
+use millrace_metadata::{Assignment, Change, Delta, Image, MetadataVersion, Order, Partition, Sorted, Stage, Topic};
 use millrace_model::{IntoOrdered as _, NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, StorageError};
@@ -279,6 +279,9 @@ impl Partitions {
             let before = self.0.table.load_full();
             if image.index() < before.image.index() {
                 return;
+            }
+            if image.version() >= MetadataVersion::V14 {
+                self.0.lanes.all().for_each(|lanes| lanes.syncs.allow_journal());
             }
             let delta = Delta::between(&before.image, image);
             let mut topics = before.topics.clone();

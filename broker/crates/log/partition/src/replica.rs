@@ -403,6 +403,7 @@ impl PartitionHandle {
         let (partition, partitions) = (self.clone(), partitions.clone());
         let job = move || {
             let _files = files;
+            partition.reader().leave_journal().inspect_err(|error| partition.report_if_disk_failed(error))?;
             let (start, mut task) = (partition.local_start(), None);
             partition.as_follower(leader, |log| {
                 // These batches were not acknowledged, so their producers send them again. Later ones may still wait in a connection.

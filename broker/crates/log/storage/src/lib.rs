@@ -57,6 +57,7 @@
 //!   (`storage/tail.rs`).
 //! - Segment files are closed when they are not in use, so a node can have more partitions than file descriptors.
 //!   Opening a file again takes microseconds (`storage/segment/cache.rs`).
+//! - Small flushes of several logs share one sync of a journal (`storage/journal/mod.rs`).
 //! - A clean shutdown syncs the whole volume once if many logs have changed, instead of every file
 //!   (`storage/log/flush.rs`).
 //! - Producer snapshots are also written between rolls, so recovery after a kill is short even if the active segment is
@@ -77,6 +78,7 @@ mod error;
 mod generations;
 mod index;
 pub mod io;
+mod journal;
 mod log;
 mod mend;
 mod producers;
@@ -93,6 +95,7 @@ pub use config::{Cleanup, Compaction, LogConfig};
 pub use epochs::Epochs;
 pub use error::{LogStateError, ProducerError, ReadError, ScanError, StorageError};
 pub use generations::GenerationStart;
+pub use journal::{JOURNAL_PREFIX, Journal};
 pub use log::{
     Appended, ClosedLog, ClosedSegment, CutTask, DeletedDir, DeletedFiles, FlushTask, LocalRetention, Log, LogCopy,
     OpenContext, Recovered, Retained, SnapshotTask, StartTask, WritebackTask,

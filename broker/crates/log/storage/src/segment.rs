@@ -25,6 +25,7 @@ use crate::index::{
 };
 use crate::io::handover::lock;
 use crate::io::{Disk, DiskFile, Open, Resident, with_suffix};
+use crate::journal::Journal;
 use crate::summary::{SegmentState, Summary};
 use crate::transactions::AbortedTransaction;
 use crate::walk::{HEADER_ONLY, LOOKUP, SCAN, Walk, WalkStep};
@@ -34,7 +35,7 @@ use millrace_model::{BatchHeader, Offset, Timestamp};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 use verify::Trusted;
 
 const NOT_COUNTED: u32 = u32::MAX;
@@ -61,6 +62,10 @@ pub(crate) struct Dir {
     pub(crate) cleaned_upto: Option<Offset>,
     /// Whether files that were not synced have survived since the log was last open.
     pub(crate) same_boot: bool,
+    /// The journal that has had the last entry of the log.
+    pub(crate) journal: Mutex<Weak<Journal>>,
+    /// How often files have left the journal.
+    pub(crate) departures: AtomicU64,
 }
 
 impl Dir {
@@ -75,6 +80,8 @@ impl Dir {
             may_have_gaps: false.into(),
             cleaned_upto: None,
             same_boot: false,
+            journal: Mutex::default(),
+            departures: AtomicU64::new(0),
         }
     }
 
@@ -327,8 +334,14 @@ impl Segment {
         if self.retired.load(Ordering::Acquire) { with_suffix(&path, DELETED) } else { path }
     }
 
+    /// See [`Dir::leave_journal`].
+    pub(crate) fn leave_journal(&self) -> Result<(), StorageError> {
+        self.dir.leave_journal(&self.path(Kind::Log))
+    }
+
     /// Renames the files to `.deleted` and returns their new names. Readers of the segment continue with the renamed files.
     pub(crate) fn retire(&self) -> Result<Vec<PathBuf>, StorageError> {
+        self.leave_journal()?;
         // No file may be opened or rebuilt before `retired` is set.
         let _rebuilding = lock(&self.rebuilding);
         let mut files = lock(&self.files);

@@ -1,7 +1,7 @@
 //! Which logs sync their records before they commit them.
 
 use super::*;
-use millrace_metadata::{CONSUMER_OFFSETS, InternalTopic};
+use millrace_metadata::{CONSUMER_OFFSETS, InternalTopic, MetadataVersion};
 
 const CHANGELOG: &str = "__state.t.count";
 
@@ -89,4 +89,43 @@ async fn a_state_is_synced_with_its_offsets_although_its_source_is_not() {
     bench.follow().await;
     assert!(first_partition(&bench, id(8)).inner().syncs_each_record());
     assert!(!bench.partition().inner().syncs_each_record());
+}
+
+/// Appends a batch to each of twelve partitions at once, three times. Returns the syncs of files in the last round.
+async fn syncs_of_twelve_appends(bench: &mut Bench) -> u64 {
+    bench.create(id(8), "wide", 12, &[]);
+    bench.follow().await;
+    let partitions = bench.partitions.select(|partition| partition.id().topic == id(8));
+    let syncs = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&syncs);
+    bench.disk.set_hook(move |operation| {
+        counted.fetch_add(u64::from(operation.what == "sync"), Relaxed);
+        Verdict::Proceed
+    });
+    for _ in 0..3 {
+        syncs.store(0, Relaxed);
+        let appends: Vec<_> = partitions.iter().map(|log| log.append(batch(&["a"], None), Origin::Client)).collect();
+        for append in appends {
+            append.await.unwrap();
+        }
+    }
+    syncs.load(Relaxed)
+}
+
+#[tokio::test]
+async fn small_batches_of_many_partitions_share_one_sync_and_survive_a_power_loss() {
+    let mut bench = Bench::new(None, &[]).await;
+    bench.apply(Command::Upgrade(MetadataVersion::V14));
+    assert_eq!(syncs_of_twelve_appends(&mut bench).await, 1);
+
+    bench.restart(Crash::Power, Arc::new(Stages(None))).await;
+    let partitions = bench.partitions.select(|partition| partition.id().topic == id(8));
+    assert_eq!(Vec::from_iter(partitions.iter().map(PartitionHandle::high_watermark)), [Offset::new(3); 12]);
+}
+
+#[tokio::test]
+async fn a_node_that_can_still_be_downgraded_syncs_each_log() {
+    let mut bench = Bench::new(None, &[]).await;
+    bench.apply(Command::Upgrade(MetadataVersion::V13));
+    assert_eq!(syncs_of_twelve_appends(&mut bench).await, 12);
 }

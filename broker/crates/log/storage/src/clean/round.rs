@@ -153,6 +153,8 @@ impl Round {
     /// Checks the segments from `next` on, until they have this many bytes.
     fn verify(&mut self, next: usize, mut bytes: u64) -> Result<Option<CleanerStep>, StorageError> {
         for (at, segment) in self.segments.iter().enumerate().skip(next) {
+            // The swap would do this while the log is locked.
+            segment.leave_journal()?;
             segment.check_headers()?;
             bytes = bytes.saturating_sub(segment.size());
             if bytes == 0 {

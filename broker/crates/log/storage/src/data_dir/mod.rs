@@ -14,6 +14,7 @@
 //! replica-directories                the directory of each replica, if the node has several (not in Kafka)
 //! <name>.copy                        a copy of `meta.properties`, a checkpoint or `replica-directories` (not in Kafka)
 //! sync-failed.<number>               a sync has failed in one of the node's directories (not in Kafka)
+//! sync-journal.<number>              the last synced bytes of many logs (not in Kafka)
 //! <topic>-<partition>/               a log; its `partition.metadata` contains the topic id
 //! <topic>-<partition>.<id>-delete/   a deleted log that will be removed
 //! <topic>-<partition>.<id>-stray/    a log whose topic is not in the cluster; it is neither read nor removed
@@ -56,7 +57,7 @@ use crate::generations::{GenerationStart, Generations, LARGEST};
 use crate::io::{Disk, Lock, Open, ignore_missing, is_found_in_other_case, overlapped};
 use crate::log::{EPOCHS_FILE, GENERATIONS_FILE};
 use crate::segment::FileCache;
-use crate::{DeletedDir, OpenContext, StorageError};
+use crate::{DeletedDir, Journal, OpenContext, StorageError};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -103,6 +104,7 @@ pub struct DataDir {
     high_watermarks: Offsets,
     cleaned: Offsets,
     files: Arc<FileCache>,
+    journal: Arc<Journal>,
     checkpoint_writer: CheckpointWriter,
     failed_syncs: Arc<FailedSyncs>,
     repairs: Repairs,
@@ -128,6 +130,7 @@ impl DataDir {
         migration::migrate(&*disk, &path, boot.as_deref())?;
         // This comes before the checkpoints are loaded, which removes their outdated copies.
         other_writers::remove_outdated(&*disk, &path)?;
+        let journal = Arc::new(Journal::open(Arc::clone(&disk), path.clone())?);
         let foreign = boot.is_none() && !Self::was_used(&*disk, &path);
         if boot.is_none() && !foreign {
             repairs.record(&path.join(BOOT), "was missing, so the start has assumed that the machine has booted");
@@ -142,6 +145,7 @@ impl DataDir {
             log_starts: offsets(Checkpoint::LogStart)?,
             high_watermarks: offsets(Checkpoint::HighWatermark)?,
             cleaned: offsets(Checkpoint::Cleaned)?,
+            journal,
             checkpoint_writer,
             failed_syncs: Arc::default(),
             repairs,
@@ -238,6 +242,8 @@ impl DataDir {
         id: TopicId,
     ) -> Result<(PathBuf, OpenContext), StorageError> {
         let path = self.partition_path(topic, partition);
+        // An earlier log of this name can have entries if its deletion has failed.
+        self.journal.leave(&path)?;
         let mut fresh = self.create_dir(&path)?;
         let mut named = false;
         if !fresh {
@@ -404,6 +410,11 @@ impl DataDir {
         &self.files
     }
 
+    /// Returns the journal through which its logs can share a sync.
+    pub const fn journal(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+
     /// Records that all logs were opened in this boot. Until the machine is restarted or the volume is mounted again, unsynced
     /// writes are not lost. Also writes the copy of `meta.properties`.
     ///
@@ -430,6 +441,7 @@ impl DataDir {
     /// # Errors
     /// If the disk fails.
     pub fn mark_clean(&self) -> Result<(), StorageError> {
+        self.journal.empty()?;
         let running = self.path.join(RUNNING);
         self.disk.remove_file(&running).or_else(ignore_missing).map_err(StorageError::io("remove", running))?;
         let path = self.path.join(CLEAN);

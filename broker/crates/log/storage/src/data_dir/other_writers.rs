@@ -6,14 +6,16 @@
 //! Invariant: the files are removed before any sign of the other writer is, so an interrupted start removes the rest.
 
 use super::{Checkpoint, partition_of};
-use crate::StorageError;
 use crate::io::Disk;
+use crate::{Journal, StorageError};
 use std::path::Path;
 
 /// Removes those files from all logs if the checkpoints show another writer.
 pub(super) fn remove_outdated(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let checkpoints = [Checkpoint::RecoveryPoint, Checkpoint::HighWatermark];
     if checkpoints.iter().any(|checkpoint| checkpoint.file(dir).has_other_writer(disk)) {
+        // Kafka has recovered the logs without the journal, so its entries can belong to other files by now.
+        Journal::discard(disk, dir)?;
         remove_from_all_logs(disk, dir)?;
     }
     Ok(())

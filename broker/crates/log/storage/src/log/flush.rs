@@ -3,12 +3,14 @@
 use super::Log;
 use crate::StorageError;
 use crate::io::{Disk, Open};
+use crate::journal::MAX_ENTRY_BYTES;
 use crate::reader::Shared;
 use crate::segment::{Kind, Segment};
 use crate::summary::CheckpointSums;
 use millrace_model::Offset;
 use millrace_model::batch::crc;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,6 +35,11 @@ pub struct FlushTask {
     unwritten: Option<StorageError>,
     dir: bool,
     upto: Offset,
+    /// The unsynced bytes of the active segment, if they are known.
+    unsynced: Option<Range<u64>>,
+    /// How often files of the log had left the journal when the task was created.
+    departures: u64,
+    is_journaled: bool,
     has_succeeded: bool,
 }
 
@@ -68,7 +75,46 @@ impl FlushTask {
         Ok(self.upto)
     }
 
+    /// Returns true if it only has to sync a few bytes of one file, so that a [`crate::Journal`] can take them.
+    pub fn is_small(&self) -> bool {
+        let has_other_files = !self.sealed.is_empty() || self.aborted || self.checkpoints || self.dir;
+        let is_short = |bytes: &Range<u64>| !bytes.is_empty() && bytes.end - bytes.start <= MAX_ENTRY_BYTES;
+        !has_other_files && self.unwritten.is_none() && self.unsynced.as_ref().is_some_and(is_short)
+    }
+
+    /// Returns true if a journal has synced its bytes, so that [`Self::run`] does not use the disk.
+    pub const fn is_journaled(&self) -> bool {
+        self.is_journaled
+    }
+
+    pub(crate) const fn set_journaled(&mut self) {
+        self.is_journaled = true;
+    }
+
+    pub(crate) const fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// Returns true if a file of the log has left the journal since the task was created.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        self.shared.dir.departures.load(Ordering::SeqCst) != self.departures
+    }
+
+    /// Returns the file, the position and the bytes of a small flush. If they cannot be read, [`Self::run`] finds the cause.
+    pub(crate) fn read_unsynced(&self) -> Option<(PathBuf, u64, Vec<u8>)> {
+        self.shared.check_not_failed().ok()?;
+        let range = self.unsynced.as_ref().filter(|_| self.is_small())?;
+        let active = self.active.as_ref()?;
+        let file = active.open(Kind::Log, Open::Write).ok()?;
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let read = file.read_at(range.start, &mut bytes).ok()?;
+        (read == bytes.len()).then(|| (active.path(Kind::Log), range.start, bytes))
+    }
+
     fn sync(&self) -> Result<(), StorageError> {
+        if self.is_journaled {
+            return Ok(());
+        }
         let disk = &*self.shared.dir.disk;
         for segment in &self.sealed {
             for kind in Kind::ALL {
@@ -167,6 +213,7 @@ impl Log {
             return None;
         }
         let unwritten = self.write_checkpoints().err();
+        self.active.flushing = Some((self.end, self.active.size));
         Some(FlushTask {
             shared: Arc::clone(&self.shared),
             sealed: self.unsynced.clone(),
@@ -176,6 +223,9 @@ impl Log {
             unwritten,
             dir: std::mem::take(&mut self.dir_unsynced),
             upto: self.end,
+            unsynced: self.active.synced_size.map(|synced| synced..self.active.size),
+            departures: self.shared.dir.departures.load(Ordering::SeqCst),
+            is_journaled: false,
             has_succeeded: false,
         })
     }
@@ -185,6 +235,9 @@ impl Log {
         // The log may have been truncated while the task ran.
         self.recovery_point = self.recovery_point.max(upto.min(self.end));
         self.unsynced.retain(|segment| !segment.is_synced());
+        if let Some((_, size)) = self.active.flushing.take_if(|(end, _)| *end == upto) {
+            self.active.synced_size = Some(size);
+        }
     }
 
     /// Counts the files of a [`FlushTask`] as unsynced again if it has failed or was dropped.

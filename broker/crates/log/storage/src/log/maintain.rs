@@ -299,6 +299,7 @@ impl Log {
 
     /// `remainder` describes what stays of the segment that has the offset.
     fn cut(&mut self, offset: Offset, remainder: Option<Summary>) -> Result<(), StorageError> {
+        self.reader().leave_journal()?;
         if offset < self.start_offset() {
             self.remove_start_file()?;
         }
@@ -408,6 +409,7 @@ impl Log {
     pub fn delete(mut self) -> Result<DeletedDir, StorageError> {
         self.finish_snapshot();
         self.fail();
+        self.reader().leave_journal()?;
         let dir = &self.shared.dir;
         let name = dir.path().file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         // Kafka uses a random UUID here. The time and a counter are unique too.

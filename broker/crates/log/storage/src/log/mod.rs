@@ -105,6 +105,10 @@ struct Active {
     is_preallocated: bool,
     /// The position up to which [`Log::allocate_ahead`] has asked for space.
     allocated_end: u64,
+    /// The position up to which the log file is synced, or `None` before its first flush.
+    synced_size: Option<u64>,
+    /// The end offset and the size when the last flush was created.
+    flushing: Option<(Offset, u64)>,
     /// Whether the index files and the summary may be unsynced.
     index_unsynced: bool,
     /// The summary in the file.
@@ -131,6 +135,8 @@ impl Active {
             has_file: false,
             is_preallocated: false,
             allocated_end: 0,
+            synced_size: None,
+            flushing: None,
             index_unsynced: false,
             stored: None,
             size: 0,

@@ -141,6 +141,7 @@ impl Log {
         self.shared.check_not_failed()?;
         self.finish_snapshot();
         self.release_unused_space()?;
+        self.reader().leave_journal()?;
         copy.complete()?;
         let (disk, parent) = (&self.shared.dir.disk, to.parent().unwrap_or(&to));
         disk.rename(&copy.path, &to).map_err(StorageError::io("rename", &copy.path))?;

@@ -8,6 +8,7 @@ use millrace_metadata::{CONSUMER_OFFSETS, Command, SHARE_GROUP_STATE, TRANSACTIO
 use millrace_model::{IntoOrdered as _, NodeId, ProblemSubject};
 use millrace_partition::{Directory, PartitionHandle, Partitions};
 use millrace_problems::{Code, Repaired, Slot};
+use millrace_storage::JOURNAL_PREFIX;
 use millrace_storage::data_dir::{Condition, Repair, margin};
 use millrace_storage::io::{Disk, Priority, ReservingDisk};
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ fn priority(path: &Path) -> Option<Priority> {
     match (first, extension) {
         (CLUSTER_DIR, _) => Some(Priority::Metadata),
         (PLUGINS_DIR, _) | (_, Some("cleaned")) => None,
+        _ if first.starts_with(JOURNAL_PREFIX) => None,
         (_, Some("log")) if !is_coordinators => Some(Priority::Records),
         (_, Some("log" | "metadata")) => Some(Priority::Reading),
         _ => Some(Priority::Upkeep),
@@ -174,6 +176,7 @@ mod tests {
             ("log-start-offset-checkpoint.tmp", Some(Priority::Upkeep)),
             ("cluster/journal", Some(Priority::Metadata)),
             ("plugins/state/1", None),
+            ("sync-journal.3", None),
         ] {
             assert_eq!(priority(Path::new(path)), expected, "{path}");
         }
