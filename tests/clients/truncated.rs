@@ -3,13 +3,18 @@
 use crate::aggregates::apply;
 use crate::cluster_admin::run;
 use crate::commands::done;
+use crate::probe::{answer, frame};
 use crate::problems::{await_problem, list};
+use kafka_protocol::protocol::Request;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
-use millrace_protocol::messages::{CreateTopicsRequest, TopicName};
+use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use millrace_protocol::messages::{CreateTopicsRequest, GroupId, OffsetCommitRequest, OffsetFetchRequest, TopicName};
 use millrace_tests::broker::{Broker, Options, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::leash::Leashed;
 use millrace_tests::network::Network;
+use millrace_tests::patience::until;
 use millrace_tests::rest;
 use millrace_tests::wire::ask;
 use serde_json::{Value, json};
@@ -30,6 +35,32 @@ fn consume(broker: &Broker, arguments: &str) -> String {
 fn restart_after_power_loss(broker: &mut Broker) {
     fs::write(broker.data_dir().join("boot-id"), "another").unwrap();
     broker.restart();
+}
+
+/// Sends a request in the last version in which those for offsets have the names of topics.
+fn ask_by_name<R: Request>(broker: &Broker, request: &R) -> R::Response {
+    answer::<R>(broker.port(), &frame(request, 9).unwrap(), 9).unwrap()
+}
+
+/// Commits an offset of the group `g` in the first partition of a topic.
+fn commit(broker: &Broker, topic: &'static str, offset: i64) {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default().with_name(TopicName(topic.into())).with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId("g".into()))
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(vec![topic]);
+    // The coordinator may still be loading.
+    until(|| ask_by_name(broker, &request).topics[0].partitions[0].error_code, |code| *code == 0);
+}
+
+/// Returns the offset of the group `g` in the first partition of a topic.
+fn committed(broker: &Broker, topic: &'static str) -> i64 {
+    let topic = OffsetFetchRequestTopics::default().with_name(TopicName(topic.into())).with_partition_indexes(vec![0]);
+    let group = OffsetFetchRequestGroup::default().with_group_id(GroupId("g".into())).with_topics(Some(vec![topic]));
+    let request = OffsetFetchRequest::default().with_groups(vec![group]);
+    let found = until(|| ask_by_name(broker, &request).groups.remove(0), |group| group.error_code == 0);
+    found.topics[0].partitions[0].committed_offset
 }
 
 #[test]
@@ -72,6 +103,33 @@ fn groups_and_queues_get_the_records_that_take_the_offsets_of_those_lost_with_th
     for reader in ["orders --group ahead", "orders --queue workers --max 1"] {
         assert_eq!(consume(&broker, reader), "last", "{reader}");
     }
+}
+
+#[test]
+fn only_a_missing_log_that_the_node_has_created_moves_its_groups_back() {
+    if skipped_on_kafka("it moves no group back") || skipped_on_several_nodes("the topics have one replica") {
+        return;
+    }
+    let mut broker = Broker::start();
+    // A file in the place of the directory leaves the node as a crash would, just after the topic was created.
+    let obstacle = broker.data_dir().join("unborn-0");
+    fs::write(&obstacle, "").unwrap();
+    let names = ["unborn", "removed"].map(|name| TopicName(name.into()));
+    let new = |name| CreatableTopic::default().with_name(name).with_num_partitions(1).with_replication_factor(1);
+    let create = CreateTopicsRequest::default().with_topics(names.clone().map(new).into()).with_timeout_ms(60_000);
+    assert!(ask(&broker.bootstrap(), &create).unwrap().topics.iter().all(|topic| topic.error_code == 0));
+    for topic in ["unborn", "removed"] {
+        commit(&broker, topic, 71);
+    }
+
+    broker.kill();
+    fs::remove_file(obstacle).unwrap();
+    fs::remove_dir_all(broker.data_dir().join("removed-0")).unwrap();
+    broker.restart();
+    await_problem(broker.http(), "log-truncated", "topic removed");
+    assert_eq!(committed(&broker, "removed"), 0);
+    assert_eq!(committed(&broker, "unborn"), 71);
+    assert!(list(broker.http(), "").iter().all(|problem| problem["subject"] != "topic unborn"));
 }
 
 #[test]

@@ -91,15 +91,11 @@ fn was_synced(replica: &PartitionHandle, cause: CutCause) -> bool {
 
 impl FoundCut {
     /// Returns the offset from which acknowledged records may be lost, or `None` if none are.
-    fn lost_from(&self, has_outdated_disk: bool) -> Option<Offset> {
+    fn lost_from(&self) -> Option<Offset> {
         let offset = self.report.offset?;
-        let is_harmless = match self.cause {
-            // A log is also missing if its node has stopped before it could create it. A lost disk is listed as such.
-            CutCause::Damage if offset == Offset::ZERO => !has_outdated_disk,
-            // The records of a hole keep their offsets, and are listed as damage.
-            CutCause::Damage => self.replica.damage().holes.iter().any(|hole| hole.end == offset),
-            _ => false,
-        };
+        // The records of a hole keep their offsets, and are listed as damage.
+        let is_harmless =
+            self.cause == CutCause::Damage && self.replica.damage().holes.iter().any(|hole| hole.end == offset);
         (!is_harmless).then_some(offset)
     }
 }
@@ -108,7 +104,7 @@ impl FoundCut {
 async fn list(cluster: &ClusterHandle, cuts: &[&FoundCut]) {
     let mut topics = BTreeMap::<&str, (&FoundCut, BTreeMap<_, Offset>)>::new();
     for &cut in cuts {
-        let Some(offset) = cut.lost_from(cluster.has_outdated_disk()) else { continue };
+        let Some(offset) = cut.lost_from() else { continue };
         let (worst, offsets) = topics.entry(cut.replica.topic()).or_insert_with(|| (cut, BTreeMap::new()));
         if cut.cause > worst.cause {
             *worst = cut;

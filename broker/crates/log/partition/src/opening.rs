@@ -355,6 +355,7 @@ fn open(options: &Arc<Options>, mut start: Start, dir: Option<DirIndex>) -> Opti
             let context = OpenContext { is_replicated: !start.assignment.others.is_empty(), ..context };
             let (disk, clock) = (Arc::clone(&options.disk), Arc::clone(&options.clock));
             let mut log = Log::open(disk, clock, dir, log_config(&start.rules.settings), context)?;
+            options.dirs.add_created_log(start.id)?;
             // The checkpoint of a killed node is behind. Without this flush, readers would not see what they saw before.
             if syncs_each_record(&start.rules.settings, &start.assignment)
                 && log.recovery_point() < log.end_offset()

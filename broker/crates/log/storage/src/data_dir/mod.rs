@@ -11,6 +11,7 @@
 //! replication-offset-checkpoint      per partition: the high watermark
 //! cleaner-offset-checkpoint          per compacted partition: everything before this offset is clean
 //! boot-id                            the boot and the mount in which all logs were last recovered (not in Kafka)
+//! created-logs                       the logs that the node has created, in the first directory (not in Kafka)
 //! replica-directories                the directory of each replica, if the node has several (not in Kafka)
 //! <name>.copy                        a copy of `meta.properties`, a checkpoint or `replica-directories` (not in Kafka)
 //! sync-failed.<number>               a sync has failed in one of the node's directories (not in Kafka)
@@ -28,6 +29,7 @@
 //! (`lists.rs`, `identity.rs`, `owners.rs`), or its loss only makes the start check more.
 
 mod checkpoints;
+mod created_logs;
 #[cfg(test)]
 mod damage_tests;
 mod failed_syncs;

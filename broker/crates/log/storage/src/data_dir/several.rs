@@ -8,6 +8,7 @@
 //! - The file is synced before a log is created or continued in a directory. So a log in a missing directory is never mistaken for a new one.
 //! - The only complete replica of a partition is never created again, or replaced by an old copy, because its directory is missing.
 
+use super::created_logs::CreatedLogs;
 use super::lists::{ListFile, Loaded, Version};
 use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_aside};
 use crate::io::Open;
@@ -48,6 +49,8 @@ pub struct DataDirs {
     /// Those that could not be opened. They are not tried again before the next start.
     offline: Vec<PathBuf>,
     placement: Mutex<Placement>,
+    /// It is there once the start has written that file.
+    pub(super) created: Option<CreatedLogs>,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +80,7 @@ impl DataDirs {
                 return Err(StorageError::Corrupt { path: file.path, position: 0, reason: reason.to_owned() });
             }
         });
-        let mut dirs = Self { first, further: Vec::new(), offline: Vec::new(), placement };
+        let mut dirs = Self { first, further: Vec::new(), offline: Vec::new(), placement, created: None };
         for path in further {
             match DataDir::open(Arc::clone(&disk), path.clone()) {
                 Ok(dir) => {

@@ -35,6 +35,16 @@ pub fn recreate_removed(dirs: &DataDirs, image: &Image, node: NodeId) -> Result<
     Ok(())
 }
 
+/// Returns the replicas of a node, each with the name of its topic.
+pub fn replicas_of(image: &Image, node: NodeId) -> Vec<(&str, TopicPartition)> {
+    let mut replicas = Vec::new();
+    for topic in image.topics() {
+        let here = topic.numbered().filter(|(_, partition)| partition.replicas.contains(&node));
+        replicas.extend(here.map(|(index, _)| (topic.name.as_str(), topic.at(index))));
+    }
+    replicas
+}
+
 /// Finds the logs of the node's replicas. Returns those that are not where they were.
 ///
 /// The same disk may be missing on all nodes. The controller puts their reports in an order, so the last node sees that it cannot count on the others.
@@ -114,5 +124,6 @@ pub async fn close(dirs: &DataDirs, partitions: &Partitions) -> Result<(), Stora
             tracing::error!(directory = %dir.path().display(), %error, "the next start checks the logs of a data directory");
         }
     }
-    partitions.close(DirIndex::FIRST).await
+    partitions.close(DirIndex::FIRST).await?;
+    dirs.sync_created_logs()
 }

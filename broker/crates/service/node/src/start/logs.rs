@@ -8,7 +8,7 @@ use crate::reports::counters;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_files::NodeOptions;
-use millrace_model::{ProblemSubject, message};
+use millrace_model::{IntoOrdered as _, ProblemSubject, message};
 use millrace_partition::{History, PartitionHandle, Partitions};
 use millrace_plugins::Plugins;
 use millrace_problems::Repaired;
@@ -20,6 +20,8 @@ use std::sync::Arc;
 /// Brings the data directories in line with the metadata, and reports the replicas that are missing or outdated.
 pub(super) async fn prepare_directories(member: &Member<'_>, mut dirs: DataDirs) -> Result<Arc<DataDirs>, StartError> {
     let Member { options, seams, cluster, .. } = member;
+    // This comes first, because the checkpoints forget the logs that are missing.
+    let created = dirs.created_logs(&directories::replicas_of(&cluster.image(), options.node_id));
     // Only a registration shows that the node has the newest metadata.
     if options.cluster.is_some() && options.roles().broker {
         dirs.prepare(&|dir| directories::remove_moved(dir, &cluster.image(), options, seams))?;
@@ -34,7 +36,13 @@ pub(super) async fn prepare_directories(member: &Member<'_>, mut dirs: DataDirs)
     let all = image.topics().flat_map(|topic| topic.numbered().map(|(index, _)| topic.at(index)));
     let on_lost_disks: BTreeSet<_> = all.filter(|at| dirs.is_gone(*at)).collect();
     // Before the logs are opened, because that creates their directories.
-    let missing = directories::locate(&dirs, cluster).await?;
+    let mut missing = directories::locate(&dirs, cluster).await?;
+    let replicas = directories::replicas_of(&image, options.node_id).into_iter().map(|(_, at)| at);
+    let present = replicas.filter(|at| !missing.contains(at)).into_set();
+    // A log that the node has never created lacks no record.
+    if let Some(created) = created {
+        missing.retain(|at| created.contains(at) || on_lost_disks.contains(at));
+    }
     // A power loss can remove the directory of a log, but only if nothing in it was synced.
     let first = dirs.first();
     let has_lost_power = !first.is_foreign() && !first.was_clean() && !first.same_boot();
@@ -45,6 +53,7 @@ pub(super) async fn prepare_directories(member: &Member<'_>, mut dirs: DataDirs)
     };
     report_lost_records(cluster, |_, at| is_old(at) || missing.contains(&at) && has_copies(at)).await?;
     report_old_logs(cluster, is_old).await?;
+    dirs.set_created_logs(present)?;
     Ok(Arc::new(dirs))
 }
 
