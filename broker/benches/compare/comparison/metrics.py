@@ -49,6 +49,7 @@ METRICS = {
     "cores": Metric("server CPU", "cores", False, 1.15),
     "log_bytes": Metric("logs", "B/record", False, 1.05),
     "overloaded_s": Metric("overloaded, behind", "s", False, 1.35),
+    "unfinished": Metric("without a result", "%", False, 1.35),
     "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 

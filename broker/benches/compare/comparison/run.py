@@ -51,12 +51,15 @@ class Run:
         for broker in self.in_turn(brokers):
             self.attempt(workload, broker.name, step, broker)
 
-    def attempt(self, workload: str, who: str, step: Callable[[T], object], argument: T) -> None:
+    def attempt(self, workload: str, who: str, step: Callable[[T], object], argument: T) -> bool:
+        """Runs a step. Records its failure, and then returns false."""
         try:
             step(argument)
         except (Failure, subprocess.SubprocessError, OSError) as error:
             note(f"  {workload:22} {who:6} FAILED: {error}")
             self.results.append(Result(self.round, workload, who, failed=str(error)))
+            return False
+        return True
 
     def limit(self, workload: str, args: Sequence[object], values: Callable[[Report], dict[str, float]]) -> None:
         """Runs `limit`, and records the values of its report as the floor of a workload."""

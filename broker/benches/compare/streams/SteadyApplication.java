@@ -7,6 +7,7 @@ import java.time.Instant;
 import java.util.Map;
 import java.util.Properties;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.KeyValue;
 import org.apache.kafka.streams.StreamsBuilder;
@@ -26,8 +27,8 @@ import org.apache.kafka.streams.kstream.Windowed;
  * stays warm. The arguments are the bootstrap address and the state directory.
  */
 public final class SteadyApplication {
-    private static final Duration START_TIMEOUT = Duration.ofMinutes(5);
-    private static final Duration STOP_TIMEOUT = Duration.ofMinutes(2);
+    private static final Duration START_TIMEOUT = Duration.ofMinutes(3);
+    private static final Duration STOP_TIMEOUT = Duration.ofMinutes(1);
     private static final Duration JOIN_DISTANCE = Duration.ofSeconds(2);
 
     /**
@@ -35,6 +36,9 @@ public final class SteadyApplication {
      * period. It deletes the state of a join in segments of at least a minute, so the longer period adds no work.
      */
     private static final Duration JOIN_GRACE = Duration.ofMinutes(1);
+
+    /** After the default of 10 s, an overloaded application would lose its transaction and restore all its states. */
+    private static final int TRANSACTION_TIMEOUT_MS = 120_000;
 
     private final String bootstrap;
     private final String stateDirectory;
@@ -52,7 +56,8 @@ public final class SteadyApplication {
     private Map<String, ?> answer(String command, JsonNode request) throws Exception {
         String prefix = request.path("prefix").asText();
         switch (command) {
-            case "start" -> start(request.path("job").asText(), prefix, request.path("is_warm_up").asBoolean());
+            case "start" -> start(request.path("job").asText(), prefix, request.path("commit_ms"));
+            case "check" -> requireAlive();
             case "stop" -> stop(prefix);
             default -> throw new IllegalArgumentException("there is no command " + command);
         }
@@ -64,21 +69,28 @@ public final class SteadyApplication {
     }
 
     /** Returns when all tasks are running. */
-    private void start(String job, String prefix, boolean isWarmUp) throws InterruptedException {
+    private void start(String job, String prefix, JsonNode commitMs) throws InterruptedException {
         StreamsBuilder builder = new StreamsBuilder();
         query(job, prefix, builder).to(prefix + "results", Produced.with(Application.KEY, Application.JSON));
         Properties config = Application.config(applicationId(prefix), bootstrap, stateDirectory);
-        if (isWarmUp) {
-            // With the default of ten commits a second, the JVMs would interpret the code of a commit for minutes.
-            config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 1);
+        config.put(StreamsConfig.producerPrefix(ProducerConfig.TRANSACTION_TIMEOUT_CONFIG), TRANSACTION_TIMEOUT_MS);
+        if (commitMs.isInt()) {
+            config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, commitMs.asInt());
         }
         streams = Application.start(builder, config);
         Instant deadline = Instant.now().plus(START_TIMEOUT);
         while (streams.state() != KafkaStreams.State.RUNNING) {
-            if (streams.state() == KafkaStreams.State.ERROR || Instant.now().isAfter(deadline)) {
+            requireAlive();
+            if (Instant.now().isAfter(deadline)) {
                 throw new IllegalStateException("the application did not start, and is in state " + streams.state());
             }
             Thread.sleep(20);
+        }
+    }
+
+    private void requireAlive() {
+        if (streams != null && !streams.state().isRunningOrRebalancing()) {
+            throw new IllegalStateException("the application has failed, and is in state " + streams.state());
         }
     }
 

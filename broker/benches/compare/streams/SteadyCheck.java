@@ -15,42 +15,53 @@ final class SteadyCheck {
     private static final ObjectMapper MAPPER = new ObjectMapper();
 
     private final String job;
-    private final SteadyLoad.Schedule schedule;
     private final IntSupplier sent;
     private final BitSet visibleRecords = new BitSet();
     private final int[] countsOfRegions = new int[SteadyLoad.REGIONS];
     private final Histogram latencyMicros = new Histogram(3);
-    private int visible;
-    private long beginMs = Long.MAX_VALUE;
+    private SteadyLoad.Schedule schedule;
+    private volatile int primers;
+    private volatile int visible;
+    private long beginMs;
     private long endMs = Long.MAX_VALUE;
 
-    SteadyCheck(String job, SteadyLoad.Schedule schedule, IntSupplier sent) {
+    SteadyCheck(String job, IntSupplier sent) {
         this.job = job;
-        this.schedule = schedule;
         this.sent = sent;
     }
 
-    /** Returns how many of the first records must become visible. Of a joined pair, the payment counts. */
-    int expected(int records) {
+    synchronized void follow(SteadyLoad.Schedule schedule) {
+        this.schedule = schedule;
+    }
+
+    /** Returns how many of the first records still wait for a result, or a negative number if later ones have one. */
+    int waiting(int records) {
         return switch (job) {
             case "load" -> 0;
-            case "filter" -> (records + 1) / 2;
-            case "join" -> records / 2;
-            default -> records;
+            // A result stands for two records. Of a joined pair, the payment becomes visible.
+            case "filter" -> records - 2 * visible;
+            case "join" -> records / 2 * 2 - 2 * visible;
+            default -> records - visible;
         };
     }
 
-    synchronized int visible() {
+    int visible() {
         return visible;
     }
 
-    synchronized void beginMeasurement() {
-        beginMs = schedule.nowMs();
+    /** Returns the number of results of the records that precede the load. */
+    int primers() {
+        return primers;
     }
 
-    synchronized long endMeasurement() {
+    /** Without this call, the latency is that of all records. */
+    synchronized void beginMeasurement() {
+        beginMs = schedule.nowMs();
+        latencyMicros.reset();
+    }
+
+    synchronized void endMeasurement() {
         endMs = schedule.nowMs();
-        return endMs;
     }
 
     /** Returns the quantiles, or nothing if no result was due during the measurement. */
@@ -65,6 +76,10 @@ final class SteadyCheck {
 
     synchronized void accept(byte[] value) throws IOException {
         JsonNode result = value == null ? MAPPER.nullNode() : MAPPER.readTree(value);
+        if (result.path("region").asText().startsWith(SteadyLoad.PRIMER)) {
+            primers++;
+            return;
+        }
         require(result.path("n").isInt() && result.path("n").asInt() >= 0, result);
         int n = result.path("n").asInt();
         switch (job) {

@@ -14,7 +14,11 @@ public final class SteadyClient {
 
     private Map<String, ?> answer(String command, JsonNode request) throws Exception {
         switch (command) {
-            case "start" -> load = SteadyLoad.start(request);
+            case "prime" -> {
+                load = new SteadyLoad(request);
+                load.prime();
+            }
+            case "start" -> load.start(request.path("rate").asInt());
             case "lead-in" -> {
                 return Map.of("has_caught_up", load.leadIn(request.path("seconds").asLong() * 1000));
             }

@@ -1,14 +1,13 @@
 import com.fasterxml.jackson.databind.JsonNode;
-import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.concurrent.Callable;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.BooleanSupplier;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -22,11 +21,21 @@ final class SteadyLoad {
     static final long WINDOW_MS = 2000;
     static final long WINDOW_GRACE_MS = 500;
 
+    /** The keys and regions of the records that precede the load begin with this. */
+    static final String PRIMER = "primer";
+
+    /** With this many keys for each partition, nearly all partitions of a repartition topic get one, too. */
+    private static final int PRIMERS_PER_PARTITION = 5;
+
+    /** The load ends early when this many records wait for their results, so that the rest takes little time. */
+    private static final int MAX_BACKLOG = 150_000;
+
     /** The results have caught up when they are at most this far behind the load. */
     private static final long MAX_LAG_MS = 1000;
 
-    private static final long MAX_LEAD_IN_MS = 15_000;
-    private static final long PATIENCE_MS = 60_000;
+    private static final long MAX_LEAD_IN_MS = 8000;
+    private static final Duration PRIMER_TIMEOUT = Duration.ofSeconds(90);
+    private static final Duration RESULTS_TIMEOUT = Duration.ofSeconds(15);
 
     /** The times of the records, in milliseconds since the first one was due. */
     record Schedule(int rate, long originNanos, long originUnixMs) {
@@ -52,37 +61,65 @@ final class SteadyLoad {
     private final String prefix;
     private final int partitions;
     private final KafkaProducer<String, String> producer;
-    private final Schedule schedule;
     private final SteadyCheck check;
+    private final AtomicInteger unacknowledged = new AtomicInteger();
     private final AtomicReference<Exception> refusal = new AtomicReference<>();
-    private FutureTask<Void> producing;
-    private FutureTask<Void> reading;
+    private final FutureTask<Void> producing = new FutureTask<>(this::produce);
+    private final FutureTask<Void> reading;
+    private Schedule schedule;
     private volatile int sent;
     private volatile boolean isProducing = true;
     private volatile boolean isReading = true;
+    private volatile boolean hasEndedEarly;
 
-    private SteadyLoad(JsonNode request) {
+    SteadyLoad(JsonNode request) {
         job = request.path("job").asText();
         prefix = request.path("prefix").asText();
         partitions = request.path("partitions").asInt();
         Map<String, Object> config = Map.of("bootstrap.servers", request.path("bootstrap").asText());
         producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
-        producer.partitionsFor(prefix + "orders");
-        schedule = new Schedule(request.path("rate").asInt(), System.nanoTime(), System.currentTimeMillis());
-        check = new SteadyCheck(job, schedule, () -> sent);
+        check = new SteadyCheck(job, () -> sent);
+        reading = new FutureTask<>(() -> read(request));
+        new Thread(reading).start();
     }
 
-    static SteadyLoad start(JsonNode request) {
-        SteadyLoad load = new SteadyLoad(request);
-        load.producing = spawn(load::produce);
-        load.reading = spawn(() -> load.read(request));
-        return load;
+    /**
+     * Passes a few records through each partition, and waits for their results. Streams opens the RocksDB of a window
+     * or a join at its first record, and at a low rate, the measurement would consist of such first records.
+     */
+    void prime() throws Exception {
+        long now = System.currentTimeMillis();
+        if (job.equals("window")) {
+            // The records below close the window of these.
+            sendPrimers("orders", now - 2 * WINDOW_MS);
+            producer.flush();
+        }
+        sendPrimers("orders", now);
+        if (job.equals("join")) {
+            sendPrimers("payments", now);
+        }
+        int expected = job.equals("load") ? 0 : primers();
+        if (!await(() -> unacknowledged.get() == 0 && check.primers() >= expected, PRIMER_TIMEOUT)) {
+            throw new IllegalStateException("only " + check.primers() + " of the first " + expected + " results came");
+        }
     }
 
-    private static FutureTask<Void> spawn(Callable<Void> work) {
-        FutureTask<Void> task = new FutureTask<>(work);
-        new Thread(task).start();
-        return task;
+    private int primers() {
+        return PRIMERS_PER_PARTITION * partitions;
+    }
+
+    private void sendPrimers(String topic, long timestamp) {
+        for (int number = 0; number < primers(); number++) {
+            String key = PRIMER + number;
+            String value = "{\"n\":0,\"region\":\"" + key + "\"}";
+            send(new ProducerRecord<>(prefix + topic, number % partitions, timestamp, key, value));
+        }
+    }
+
+    void start(int rate) {
+        schedule = new Schedule(rate, System.nanoTime(), System.currentTimeMillis());
+        check.follow(schedule);
+        new Thread(producing).start();
     }
 
     static String region(int number) {
@@ -95,6 +132,10 @@ final class SteadyLoad {
 
     private Void produce() {
         while (isProducing) {
+            if (backlog() > MAX_BACKLOG) {
+                hasEndedEarly = true;
+                break;
+            }
             int due = schedule.dueBefore(schedule.nowMs() + 1);
             while (sent < due && isProducing) {
                 // The count rises first, because the result can arrive before `send` returns.
@@ -103,6 +144,19 @@ final class SteadyLoad {
             LockSupport.parkNanos((schedule.dueMs(sent) * 1000 - schedule.nowMicros()) * 1000);
         }
         return null;
+    }
+
+    /** Returns the number of records that are due, and still lack their acknowledgement or a result that is due. */
+    private int backlog() {
+        long nowMs = schedule.nowMs();
+        int unstored = schedule.dueBefore(nowMs) - sent + unacknowledged.get();
+        long completeMs = job.equals("window") ? endOfClosedWindows(nowMs) : nowMs;
+        return Math.max(unstored, check.waiting(schedule.dueBefore(completeMs)));
+    }
+
+    private long endOfClosedWindows(long nowMs) {
+        long graceBeganMs = nowMs - WINDOW_GRACE_MS;
+        return graceBeganMs - (schedule.originUnixMs() + graceBeganMs) % WINDOW_MS;
     }
 
     private ProducerRecord<String, String> record(int number) {
@@ -116,20 +170,25 @@ final class SteadyLoad {
     }
 
     private void send(ProducerRecord<String, String> record) {
-        producer.send(record, (metadata, error) -> refusal.compareAndSet(null, error));
+        unacknowledged.incrementAndGet();
+        producer.send(record, (metadata, error) -> {
+            refusal.compareAndSet(null, error);
+            unacknowledged.decrementAndGet();
+        });
     }
 
-    private Void read(JsonNode request) throws IOException, InterruptedException {
+    private Void read(JsonNode request) throws Exception {
         if (job.equals("load")) {
             return null;
         }
         try (SteadyOutput output = job.equals("sink")
                 ? new SteadyOutput.Lines(Path.of(request.path("file").asText()))
                 : new SteadyOutput.Topic(request.path("bootstrap").asText(), prefix + "results", partitions)) {
-            // Reading on to the end finds what was written after the last expected result.
-            while (isReading || !output.isAtEnd()) {
+            while (isReading) {
                 output.poll(check);
             }
+            // This finds what was written after the last expected result.
+            output.readToEnd(check);
         }
         return null;
     }
@@ -139,11 +198,13 @@ final class SteadyLoad {
      * then begins. Returns false if they have not caught up in time.
      */
     boolean leadIn(long minMs) throws Exception {
-        while (schedule.nowMs() < minMs || (!hasCaughtUp() && schedule.nowMs() < MAX_LEAD_IN_MS)) {
-            pause();
+        BooleanSupplier isSteady = () -> schedule.nowMs() >= minMs && hasCaughtUp();
+        boolean isInTime = await(() -> hasEndedEarly || isSteady.getAsBoolean(), Duration.ofMillis(MAX_LEAD_IN_MS));
+        if (!isInTime || hasEndedEarly) {
+            return false;
         }
         check.beginMeasurement();
-        return hasCaughtUp();
+        return true;
     }
 
     private boolean hasCaughtUp() {
@@ -151,28 +212,31 @@ final class SteadyLoad {
         if (job.equals("window")) {
             return check.visible() > 0;
         }
-        return check.visible() >= check.expected(schedule.dueBefore(schedule.nowMs() - MAX_LAG_MS));
+        int overdue = schedule.dueBefore(Math.max(schedule.nowMs() - MAX_LAG_MS, 1));
+        return check.waiting(overdue) <= 0;
     }
 
-    /** Ends the load, and waits for all its results. Fails if one is wrong, repeated or missing. */
-    Map<String, Number> finish() throws Exception {
-        long endMs = check.endMeasurement();
+    /** Ends the load, and waits for its results for a limited time. Fails if one is wrong or repeated. */
+    Map<String, Object> finish() throws Exception {
+        check.endMeasurement();
+        long endMs = schedule.nowMs();
         isProducing = false;
         producing.get();
         if (job.equals("window")) {
             closeWindows();
         }
-        producer.flush();
-        if (refusal.get() != null) {
-            throw refusal.get();
-        }
-        awaitResults();
-        Map<String, Number> report = new HashMap<>(check.latency());
+        boolean isComplete = await(() -> unacknowledged.get() == 0 && check.waiting(sent) <= 0, RESULTS_TIMEOUT);
+        Map<String, Object> report = new HashMap<>(check.latency());
         report.put("records", sent);
+        report.put("primers", primers());
+        report.put("unfinished", isComplete ? 0 : Math.max(check.waiting(sent), unacknowledged.get()));
+        report.put("has_ended_early", hasEndedEarly);
         // A producer that the broker has slowed down is behind, too.
         report.put("behind_s", (schedule.nowMs() - Math.min(endMs, schedule.dueMs(sent))) / 1000.0);
-        isReading = false;
-        reading.get();
+        if (isComplete) {
+            isReading = false;
+            reading.get();
+        }
         return report;
     }
 
@@ -184,27 +248,24 @@ final class SteadyLoad {
         }
     }
 
-    private void awaitResults() throws Exception {
-        int expected = check.expected(sent);
-        long progressMs = schedule.nowMs();
-        for (int visible = check.visible(); visible < expected; visible = check.visible()) {
-            pause();
-            if (check.visible() > visible) {
-                progressMs = schedule.nowMs();
-            } else if (schedule.nowMs() > progressMs + PATIENCE_MS) {
-                throw new IllegalStateException((expected - visible) + " of " + expected + " records have no result");
+    /** Returns false if the condition does not hold in time. Passes on the failure of a thread or of a record. */
+    private boolean await(BooleanSupplier condition, Duration timeout) throws Exception {
+        long deadline = System.nanoTime() + timeout.toNanos();
+        while (true) {
+            boolean holds = condition.getAsBoolean();
+            if (producing.isDone()) {
+                producing.get();
             }
-        }
-    }
-
-    /** Sleeps briefly, and passes on the failure of a thread. */
-    private void pause() throws ExecutionException, InterruptedException {
-        Thread.sleep(20);
-        if (producing.isDone()) {
-            producing.get();
-        }
-        if (reading.isDone()) {
-            reading.get();
+            if (reading.isDone()) {
+                reading.get();
+            }
+            if (refusal.get() != null) {
+                throw refusal.get();
+            }
+            if (holds || System.nanoTime() - deadline > 0) {
+                return holds;
+            }
+            Thread.sleep(20);
         }
     }
 

@@ -6,8 +6,14 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
+import java.util.stream.Collectors;
 import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.ListOffsetsOptions;
+import org.apache.kafka.clients.admin.OffsetSpec;
+import org.apache.kafka.clients.consumer.CloseOptions;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.common.IsolationLevel;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
@@ -16,13 +22,15 @@ interface SteadyOutput extends Closeable {
     /** Waits briefly for new results, and gives them to the check. */
     void poll(SteadyCheck check) throws IOException, InterruptedException;
 
-    boolean isAtEnd() throws IOException;
+    void readToEnd(SteadyCheck check) throws Exception;
 
     /** The committed records of a topic. */
     final class Topic implements SteadyOutput {
+        private final String bootstrap;
         private final KafkaConsumer<byte[], byte[]> consumer;
 
         Topic(String bootstrap, String topic, int partitions) {
+            this.bootstrap = bootstrap;
             Map<String, Object> config = Map.of(
                     "bootstrap.servers", bootstrap,
                     "isolation.level", "read_committed",
@@ -42,14 +50,23 @@ interface SteadyOutput extends Closeable {
         }
 
         @Override
-        public boolean isAtEnd() {
-            var ends = consumer.endOffsets(consumer.assignment());
-            return ends.entrySet().stream().allMatch(end -> consumer.position(end.getKey()) >= end.getValue());
+        public void readToEnd(SteadyCheck check) throws Exception {
+            var latest = consumer.assignment().stream()
+                    .collect(Collectors.toMap(partition -> partition, partition -> OffsetSpec.latest()));
+            // On the consumer's connections, the request would wait behind a fetch.
+            try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+                var ends = admin.listOffsets(latest, new ListOffsetsOptions(IsolationLevel.READ_COMMITTED));
+                for (var end : ends.all().get().entrySet()) {
+                    while (consumer.position(end.getKey()) < end.getValue().offset()) {
+                        poll(check);
+                    }
+                }
+            }
         }
 
         @Override
         public void close() {
-            consumer.close();
+            consumer.close(CloseOptions.timeout(Duration.ZERO));
         }
     }
 
@@ -80,8 +97,10 @@ interface SteadyOutput extends Closeable {
         }
 
         @Override
-        public boolean isAtEnd() throws IOException {
-            return file.available() == 0;
+        public void readToEnd(SteadyCheck check) throws IOException, InterruptedException {
+            while (file.available() > 0) {
+                poll(check);
+            }
         }
 
         @Override

@@ -1,8 +1,10 @@
 """`steady`: queries and a sink under a constant rate of records, beside Kafka with Streams or with Connect."""
 
+import math
+import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from itertools import count, product
@@ -42,15 +44,24 @@ RATES = [10, 1000, 50_000]
 PARTITIONS = [1, 12, 200]
 NODES = [1, 3]
 
-LEAD_IN_SECONDS = 2
+LEAD_IN_SECONDS = 1
 # The state of the join grows until its first rows expire.
 JOIN_LEAD_IN_SECONDS = 4
 # A system is overloaded if its last result comes this long after the end of the load.
-MAX_BEHIND_SECONDS = 3
+MAX_BEHIND_SECONDS = 2
+WINDOW_SECONDS = 2
 WARM_RATE = 5000
 WARM_PARTITIONS = 4
+# For each node, because each JVM compiles the same code on the same cores.
 WARM_SECONDS = 8
+# With the default of ten commits a second, the JVMs would interpret the code of a commit for minutes. But Streams
+# processes records only for this long between two commits, and a commit on three cold nodes takes far longer.
+WARM_COMMIT_MS = {1: 5, 3: 25}
+# While cold JVMs compete for the cores, Kafka's defaults would elect controllers and fence brokers.
+KAFKA_TIMEOUTS = {"controller.quorum.fetch.timeout.ms": 30_000, "broker.session.timeout.ms": 60_000}
 TOPIC_PREFIX = "steady_"
+# A system that has been discarded this often gets no further cells.
+MAX_STARTS = 4
 
 
 class Cell(NamedTuple):
@@ -118,6 +129,15 @@ class System:
     def start_sink(self, settings: dict[str, object]) -> list[int]:
         raise NotImplementedError
 
+    def check(self) -> None:
+        """Fails if a part of the system has ended."""
+        if not self.broker.is_running():
+            raise Failure(f"a node of {self.broker.name} has ended")
+        if self.has_connector:
+            tasks = request(self.http, "GET", f"/connectors/{self.prefix}sink/status")["tasks"]
+            if traces := [task["trace"] for task in tasks if task["state"] == "FAILED"]:
+                raise Failure(f"the sink has failed: {traces[0][:500]}")
+
     def tear_down(self) -> None:
         if self.has_connector:
             self.has_connector = False
@@ -169,7 +189,8 @@ class KafkaSystem(System):
             command = list(map(str, self.command))
             self.streams = self.stack.enter_context(serving(command, self.broker.dir / "streams.log"))
         self.create("results", cell)
-        self.streams.ask(command="start", job=cell.job, prefix=self.prefix, is_warm_up=is_warm_up)
+        commit_ms = WARM_COMMIT_MS[cell.nodes] if is_warm_up else None
+        self.streams.ask(command="start", job=cell.job, prefix=self.prefix, commit_ms=commit_ms)
         return [self.streams.process.pid]
 
     def start_sink(self, settings: dict[str, object]) -> list[int]:
@@ -181,6 +202,14 @@ class KafkaSystem(System):
         deploy(self.http, f"{self.prefix}sink", "org.apache.kafka.connect.file.FileStreamSinkConnector", settings)
         return [self.worker]
 
+    def check(self) -> None:
+        super().check()
+        if self.streams:
+            try:
+                self.streams.ask(command="check")
+            except Failure as failure:
+                raise Failure(f"{failure}. Its output ends with: {self.streams.log.read_text()[-2000:]}") from failure
+
     def tear_down(self) -> None:
         if self.streams:
             self.streams.ask(command="stop", prefix=self.prefix)
@@ -189,11 +218,11 @@ class KafkaSystem(System):
 
 def wait_for_deletions(broker: Broker) -> None:
     """Waits until the topics of earlier cells have left the disk, so that no cell pays for the one before it."""
-    deadline = time.monotonic() + 120
+    deadline = time.monotonic() + 60
     while any(directory.name.startswith(TOPIC_PREFIX) for directory in broker.partition_dirs()):
         if time.monotonic() > deadline:
-            raise Failure(f"{broker.name} still has the topics of an earlier cell after two minutes")
-        time.sleep(0.1)
+            raise Failure(f"{broker.name} still has the topics of an earlier cell after a minute")
+        time.sleep(0.05)
 
 
 def ask_metered(client: Service, meter: Meter, **request: object) -> Report:
@@ -212,34 +241,55 @@ def readings(meter: Meter, seconds: float) -> Iterator[Reading]:
         yield meter.read()
 
 
-def start_load(client: Service, system: System, cell: Cell) -> None:
+def prime(client: Service, system: System, cell: Cell) -> None:
     target = {"bootstrap": system.bootstrap, "prefix": system.prefix, "file": str(system.file)}
-    client.ask(command="start", job=cell.job, rate=cell.rate, partitions=cell.partitions, **target)
+    try:
+        client.ask(command="prime", job=cell.job, partitions=cell.partitions, **target)
+    finally:
+        system.check()
+
+
+def check_results(system: System, report: Report) -> None:
+    """Fails if results are missing, unless Kafka is still working on them."""
+    system.check()
+    if report["unfinished"] and not isinstance(system, KafkaSystem):
+        missing = f"{report['unfinished']} of {report['records']} records"
+        raise Failure(f"{missing} have no result {report['behind_s']:.0f} s after the end of the load")
 
 
 def measure_cell(run: Run, client: Service, cell: Cell, system: System) -> None:
+    began = time.monotonic()
     meter = Meter(system.broker, system.set_up(cell, is_warm_up=False), client.process.pid)
+    prime(client, system, cell)
     before_load = meter.read()
-    start_load(client, system, cell)
+    client.ask(command="start", rate=cell.rate)
     lead_in_seconds = JOIN_LEAD_IN_SECONDS if cell.job == "join" else LEAD_IN_SECONDS
-    lead_in = ask_metered(client, meter, command="lead-in", seconds=lead_in_seconds)
-    with system.broker.profiled(cell.name):
-        first, *_, last = readings(meter, run.seconds)
+    interval = None
+    if ask_metered(client, meter, command="lead-in", seconds=lead_in_seconds)["has_caught_up"]:
+        # The results of a window come at once, so a part of one would get all of their cost or none.
+        seconds = math.ceil(run.seconds / WINDOW_SECONDS) * WINDOW_SECONDS if cell.job == "window" else run.seconds
+        with system.broker.profiled(cell.name):
+            first, *_, last = readings(meter, seconds)
+        interval = last.since(first)
     report = ask_metered(client, meter, command="finish")
     after_results = meter.read()
-    if cell.job == "load":
+    check_results(system, report)
+    if cell.job == "load" and not report["unfinished"]:
         stored = system.broker.load("wait", "--topic", f"{system.prefix}orders")["end_offsets"]
-        check_count({"records": stored}, report["records"])
+        check_count({"records": stored}, report["primers"] + report["records"])
 
     values: dict[str, float] = {metric: report[metric] for metric in ("p50_ms", "p99_ms") if metric in report}
-    if lead_in["has_caught_up"] and report["behind_s"] <= MAX_BEHIND_SECONDS:
-        used = last.since(first)
+    if interval and not report["has_ended_early"] and report["behind_s"] <= MAX_BEHIND_SECONDS:
+        used = interval
         records = used.wall_s * cell.rate
     else:
-        # An overloaded system has not done the work of the interval within it, so all its work counts.
+        # An overloaded system has not done the work of the interval within it, so all its work counts. Unfinished
+        # records count as done, which is in Kafka's favour.
         used = after_results.since(before_load)
         records = report["records"]
         values["overloaded_s"] = report["behind_s"]
+    if report["unfinished"]:
+        values["unfinished"] = 100 * report["unfinished"] / records
     cpu_s = used.broker_s + used.application_s - used.compiler_s
     cost = {
         "cores": cpu_s / records * cell.rate,
@@ -248,60 +298,89 @@ def measure_cell(run: Run, client: Service, cell: Cell, system: System) -> None:
     }
     others_s = used.busy_s - used.broker_s - used.application_s - used.client_s
     raw = report | used._asdict() | {"other_cores": max(others_s, 0) / used.wall_s}
+    raw["set_up_s"] = before_load.wall_s - began
     run.record(cell.name, system.broker.name, raw, **cost, **values)
 
 
-def attempt(run: Run, client: Service, system: System, name: str, step: Callable[[System], None]) -> None:
-    """Runs a step, and removes what it has set up, also after a failure."""
+def warm_up(client: Service, job: str, nodes: int, system: System) -> None:
+    """Runs a job unmeasured. Millrace only has to compile its plugins, which the first records wait for."""
+    note(f"  {system.broker.name} warms up with {job}")
+    cell = Cell(job, WARM_RATE, WARM_PARTITIONS, nodes)
+    system.set_up(cell, is_warm_up=True)
+    prime(client, system, cell)
+    if isinstance(system, KafkaSystem):
+        client.ask(command="start", rate=cell.rate)
+        time.sleep(WARM_SECONDS * nodes)
+        system.check()
 
-    def tear_down(system: System) -> None:
-        client.ask(command="close")
-        system.tear_down()
 
-    run.attempt(name, system.broker.name, step, system)
-    run.attempt(name, system.broker.name, tear_down, system)
+class Contender:
+    """Keeps a warm system on the nodes of a broker, and replaces it if a failure has left something behind."""
 
+    def __init__(self, run: Run, client: Service, broker: Broker, cells: list[Cell]) -> None:
+        self.run = run
+        self.client = client
+        self.broker = broker
+        self.nodes = cells[0].nodes
+        # Every other job includes the work of `load`.
+        self.jobs = list(dict.fromkeys(cell.job for cell in cells if cell.job != "load")) or ["load"]
+        self.stack = ExitStack()
+        self.system: System | None = None
+        self.remaining_starts = MAX_STARTS
 
-def warm_up(run: Run, client: Service, system: System, cells: list[Cell]) -> None:
-    """Runs each job unmeasured. Millrace only has to compile its plugins, for which one short pass is enough."""
-    is_kafka = isinstance(system, KafkaSystem)
+    def start(self) -> None:
+        broker = self.broker
+        assert isinstance(broker, Kafka | Millrace)
+        self.stack.enter_context(broker.fresh())
+        # These also hold for the topics that a query or Streams creates. The delay only prolongs the start of a job.
+        replication = {"default.replication.factor": self.nodes, "min.insync.replicas": min(self.nodes, 2)}
+        broker.configure(replication | {"group.initial.rebalance.delay.ms": 0})
+        if isinstance(broker, Kafka):
+            broker.configure(KAFKA_TIMEOUTS)
+        broker.start()
+        self.system = KafkaSystem(broker, self.run, self.stack) if isinstance(broker, Kafka) else MillraceSystem(broker)
+        for job in self.jobs * (self.run.warm_passes if isinstance(broker, Kafka) else 1):
+            self.attempt(f"warm-up of {job}", partial(warm_up, self.client, job, self.nodes))
 
-    def run_job(job: str, system: System) -> None:
-        note(f"  {system.broker.name} warms up with {job}")
-        cell = Cell(job, WARM_RATE if is_kafka else min(RATES), WARM_PARTITIONS, cells[0].nodes)
-        system.set_up(cell, is_warm_up=True)
-        start_load(client, system, cell)
-        time.sleep(WARM_SECONDS if is_kafka else 0.5)
-        client.ask(command="finish")
+    def close(self) -> None:
+        self.system = None
+        self.stack.close()
 
-    # Every other job includes the work of `load`.
-    jobs = list(dict.fromkeys(cell.job for cell in cells if cell.job != "load")) or ["load"]
-    for job in jobs * (run.warm_passes if is_kafka else 1):
-        attempt(run, client, system, f"warm-up of {job}", partial(run_job, job))
+    def ensure_started(self) -> None:
+        while not self.system and self.remaining_starts > 0:
+            self.remaining_starts -= 1
+            self.close()
+            self.run.attempt("steady", self.broker.name, Contender.start, self)
+
+    def attempt(self, name: str, step: Callable[[System], None]) -> None:
+        """Runs a step, and removes what it has set up, also after a failure."""
+        if not (system := self.system):
+            return
+        has_succeeded = self.run.attempt(name, self.broker.name, step, system)
+        try:
+            self.client.ask(command="close")
+            system.tear_down()
+            if not has_succeeded:
+                system.check()
+                wait_for_deletions(self.broker)
+        except (Failure, subprocess.SubprocessError, OSError) as error:
+            note(f"  {self.broker.name} is discarded, because it cannot be cleaned up after {name}: {error}")
+            self.close()
 
 
 def measure_on(run: Run, client: Service, brokers: list[Broker], cells: list[Cell]) -> None:
     """Measures cells that all have as many nodes as these brokers."""
     nodes = cells[0].nodes
-    systems: list[System] = []
-
-    def prepare(stack: ExitStack, broker: Broker) -> None:
-        stack.enter_context(broker.fresh())
-        # These also hold for the topics that a query or Streams creates. The delay only prolongs the start of a job.
-        replication = {"default.replication.factor": nodes, "min.insync.replicas": min(nodes, 2)}
-        broker.configure(replication | {"group.initial.rebalance.delay.ms": 0})
-        broker.start()
-        assert isinstance(broker, Kafka | Millrace)
-        systems.append(KafkaSystem(broker, run, stack) if isinstance(broker, Kafka) else MillraceSystem(broker))
-        warm_up(run, client, systems[-1], cells)
-
     with ExitStack() as stack:
         note(f"starting and warming up {nodes} node(s)")
-        run.each(brokers, "steady", partial(prepare, stack))
+        contenders = [stack.enter_context(closing(Contender(run, client, broker, cells))) for broker in brokers]
+        for contender in contenders:
+            contender.ensure_started()
         for _ in run.rounds(f"steady loads on {nodes} node(s)"):
             for cell in cells:
-                for system in run.in_turn(systems):
-                    attempt(run, client, system, cell.name, partial(measure_cell, run, client, cell))
+                for contender in run.in_turn(contenders):
+                    contender.ensure_started()
+                    contender.attempt(cell.name, partial(measure_cell, run, client, cell))
 
 
 def measure(run: Run, singles: list[Broker], clusters: list[Broker]) -> None:
