@@ -28,6 +28,10 @@ pub const CASCADE_TAG: i32 = 10_001;
 /// transaction began. If it has been committed or another one has begun, the request fails with INVALID_TXN_STATE and fences nobody.
 pub const ABORTED_START_TAG: i32 = 10_002;
 
+/// The tag of an empty field in an InitProducerId request that is only meant to fence the producer. It then also succeeds while the markers of
+/// the last transaction are being written, and the response has no producer id.
+pub const FENCE_TAG: i32 = 10_003;
+
 /// The length of the header of a request, with the size field and without a client id.
 const REQUEST_HEADER: usize = 14;
 

@@ -13,10 +13,8 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use millrace_protocol::messages::{
-    DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest,
-};
-use millrace_protocol::node::ABORTED_START_TAG;
+use millrace_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TransactionalId, TxnOffsetCommitRequest};
+use millrace_protocol::node::{ABORTED_START_TAG, FENCE_TAG};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,20 +96,18 @@ impl Producer {
         })
     }
 
-    /// Fences the producer with a transactional id. Unlike [`Self::transactional`], it also succeeds if the markers of an
-    /// abort cannot reach all partitions. The caller must know that this producer never aborts by itself.
+    /// Fences the producer with a transactional id. Unlike [`Self::transactional`], it also succeeds if the markers of the
+    /// last transaction cannot reach all partitions. Its outcome is decided then, but its records may not be stable yet.
     pub fn fence<'a>(client: &'a Client, id: &'a str) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let Err(error) = Self::transactional(client, id).await else { return Ok(()) };
             if error.code() != Some(ErrorCode::ConcurrentTransactions) {
                 return Err(error);
             }
-            let request =
-                DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
+            // This comes second, because it makes the coordinator write all markers again.
+            let request = Self::init_request(client, Some(id)).with_unknown_tagged_field(FENCE_TAG, Bytes::new());
             let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
-            let described = client.ask(coordinator, &request).await?.transaction_states;
-            let is_aborting = described.first().is_some_and(|state| &*state.transaction_state == "PrepareAbort");
-            if is_aborting { Ok(()) } else { Err(error) }
+            check("InitProducerId", client.ask(coordinator, &request).await?.error_code)
         })
     }
 

@@ -104,11 +104,12 @@ impl OldRows {
             for partition in 0..*partitions {
                 Producer::transactional(&self.io.client, &format!("{group}/{partition}")).await?;
             }
-            // The offsets that name the shared ids may have been deleted already.
+            // The offsets that name the shared ids may have been deleted already. A mere fence would not do, because the
+            // new build must see all that the former one has committed to its time logs.
             let image = self.io.cluster.image();
             let nodes: Vec<_> = image.brokers().map(|broker| broker.registration.id).collect();
             for node in nodes {
-                Producer::fence(&self.io.client, &shared_id(group, node)).await?;
+                Producer::transactional(&self.io.client, &shared_id(group, node)).await?;
             }
         }
         let mut cleared = Vec::new();

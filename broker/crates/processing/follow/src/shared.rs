@@ -9,6 +9,9 @@
 //!
 //! So every generation that the task has joined ends, and it can join no later one. The other tasks of the node lose
 //! nothing by that: they still have their batches, and commit them alone.
+//!
+//! A successor does not wait for all markers of the last shared transaction, which may include the faulty partition of
+//! another task. It waits only for those that it needs: on its offset, and on its changelog.
 
 use futures::future::try_join;
 use millrace_client::{ClientError, GroupOffset, Producer};

@@ -24,6 +24,8 @@ pub(super) enum Init {
     Ready(Txn),
     /// The open transaction has to be aborted first.
     Fence(Txn),
+    /// The producer is fenced, although the markers of its last transaction are still being written.
+    FencedWhileEnding(Txn),
     /// A new producer id is needed.
     NeedsFreshId,
 }
@@ -104,6 +106,23 @@ impl Txn {
         self.prepare(false, OURS, ProducerId::NONE, now)
     }
 
+    /// Fences the producer of a prepared transaction, whose outcome stays. Its markers get the new epoch. Returns `None`
+    /// if only their completion allows that.
+    fn fence_prepared(&self) -> Option<Self> {
+        if !self.version.bumps_epoch() {
+            return None;
+        }
+        // The end of the transaction has given the producer the epoch after the last one.
+        let known = self.last_epoch.get().saturating_add(1);
+        if self.last_epoch != ProducerEpoch::NONE && self.producer_epoch.get() > known {
+            return Some(self.clone());
+        }
+        if is_exhausted(self.producer_epoch) {
+            return None;
+        }
+        Some(Self { producer_epoch: ProducerEpoch::new(self.producer_epoch.get() + 1), ..self.clone() })
+    }
+
     /// Returns the state with a new producer id. The client has the epoch `last` of the previous one.
     fn with_new_id(self, id: ProducerId, last: ProducerEpoch) -> Self {
         let previous_id = self.producer_id;
@@ -151,6 +170,9 @@ pub(super) fn init(known: Option<&Txn>, ask: &InitProducer, now: Timestamp) -> R
         return Err(TxnError::Fenced);
     }
     match txn.state {
+        TxnState::PrepareCommit | TxnState::PrepareAbort if ask.only_fences => {
+            txn.fence_prepared().map(Init::FencedWhileEnding).ok_or(TxnError::Concurrent)
+        }
         TxnState::PrepareCommit | TxnState::PrepareAbort => Err(TxnError::Concurrent),
         TxnState::Ongoing => Ok(Init::Fence(txn.fence(now))),
         TxnState::Empty | TxnState::CompleteCommit | TxnState::CompleteAbort => {

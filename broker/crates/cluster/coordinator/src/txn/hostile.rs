@@ -88,6 +88,7 @@ fn hostile_replay(seed: u64) {
                 timeout_ms: 1000,
                 expected: (dice.roll(2) == 0).then_some(producer),
                 aborted_start: None,
+                only_fences: false,
                 fresh,
             }),
             2 => Request::Add(AddPartitions { id, producer, partitions: [("t".into(), 0)].into(), version }),

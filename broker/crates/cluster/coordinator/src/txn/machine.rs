@@ -7,7 +7,8 @@
 //! - Only the markers of this coordinator complete a transaction. Those of an earlier leadership may still be under way, and
 //!   partitions refuse them because of their older coordinator epoch.
 //! - `TxnCoordinator` checks that the transactional id fits into a record and that the timeout is valid.
-//! - No other record of a transactional id is stored between the decision of a transaction and its last marker.
+//! - Between the decision of a transaction and its last marker, a further record only repeats the decision, with a higher epoch to
+//!   fence the producer. Only the markers with that epoch complete the transaction then.
 //! - A producer from before a restore of the cluster commits nothing, because some of its records may be lost.
 
 use super::decide::{self, End, Init};
@@ -147,6 +148,11 @@ impl TxnMachine {
                 Init::Ready(txn) => stored(Ok(Granted::Producer(txn.producer())), ask.id, txn),
                 // The client repeats the request, and the transaction has ended by then.
                 Init::Fence(txn) => stored(Err(TxnError::Concurrent), ask.id, txn),
+                // The record is stored even if it changes nothing, because only that proves that this is the coordinator.
+                Init::FencedWhileEnding(txn) => {
+                    let nobody = ProducerIdentity { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
+                    stored(Ok(Granted::Producer(nobody)), ask.id, txn)
+                }
                 Init::NeedsFreshId => at_once(Granted::NeedsFreshId),
             },
             Request::Add(ask) => match decide::add(self.txn(&ask.id), &ask, now.wall)? {
@@ -355,8 +361,11 @@ impl Machine for TxnMachine {
                 txn.partitions = added;
             }
             let id = Arc::clone(&record.id);
+            let is_unchanged = self.txns.get(&id) == record.value.as_ref();
             self.apply(record, now);
             match self.txns.get(&id) {
+                // Its markers, if it needs any, are being written already.
+                _ if is_unchanged => {}
                 // A transaction without partitions needs no markers.
                 Some(txn) if txn.state.is_prepared() && txn.partitions.is_empty() => {
                     follows.push(TxnRecord { id, value: Some(txn.complete(now.wall)) });

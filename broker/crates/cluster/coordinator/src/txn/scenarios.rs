@@ -108,7 +108,14 @@ impl Bench {
 
     fn init_as(&mut self, expected: Option<ProducerIdentity>) -> Reply {
         let fresh = Some(ProducerId::new(1_000 + i64::try_from(self.tokens).unwrap()));
-        let ask = InitProducer { id: Arc::clone(&self.id), timeout_ms: 60_000, expected, aborted_start: None, fresh };
+        let ask = InitProducer {
+            id: Arc::clone(&self.id),
+            timeout_ms: 60_000,
+            expected,
+            aborted_start: None,
+            only_fences: false,
+            fresh,
+        };
         match self.ask(Request::Init(ask)) {
             Ok(Granted::Producer(producer)) => Ok(Granted::Producer(usable(producer))),
             other => other,
@@ -120,6 +127,18 @@ impl Bench {
             Ok(Granted::Producer(producer)) => producer,
             other => panic!("{other:?}"),
         }
+    }
+
+    fn fence(&mut self) -> Result<(), TxnError> {
+        let ask = InitProducer {
+            id: Arc::clone(&self.id),
+            timeout_ms: 60_000,
+            expected: None,
+            aborted_start: None,
+            only_fences: true,
+            fresh: None,
+        };
+        self.ask(Request::Init(ask)).map(drop)
     }
 
     fn add_as(&mut self, producer: ProducerIdentity, index: i32, version: TxnVersion) -> Result<(), TxnError> {
@@ -223,7 +242,14 @@ fn a_transaction_of_an_older_client_keeps_its_epoch() {
 fn the_abort_of_one_transaction_spares_the_next_one_with_the_same_epoch() {
     let abort = |started| {
         let aborted_start = Some(started);
-        Request::Init(InitProducer { id: "id".into(), timeout_ms: 60_000, expected: None, aborted_start, fresh: None })
+        Request::Init(InitProducer {
+            id: "id".into(),
+            timeout_ms: 60_000,
+            expected: None,
+            aborted_start,
+            only_fences: false,
+            fresh: None,
+        })
     };
     let mut bench = Bench::new();
     let producer = bench.init();
@@ -241,6 +267,47 @@ fn the_abort_of_one_transaction_spares_the_next_one_with_the_same_epoch() {
     assert_eq!(bench.ask(abort(second)), Err(TxnError::Concurrent));
     assert!(!bench.write_markers()[0].commit);
     assert!(bench.ask(abort(second)).is_ok());
+}
+
+#[test]
+fn a_producer_is_fenced_while_its_markers_are_missing_and_its_transaction_keeps_its_outcome() {
+    for (commit, crashes) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut bench = Bench::new();
+        let first = bench.init();
+        bench.add_as(first, 0, V2).unwrap();
+        let second = bench.end_as(first, commit, V2).unwrap();
+        assert_eq!(bench.init_as(None), Err(TxnError::Concurrent));
+        assert_eq!(bench.fence(), Ok(()));
+        if crashes {
+            bench.crash();
+        }
+
+        let writers = bench.work.len();
+        assert_eq!(bench.fence(), Ok(()));
+        assert_eq!(bench.work.len(), writers, "a further request causes no further markers");
+        bench.fails = Some(CoordinatorError::NotCoordinator);
+        assert_eq!(bench.fence(), Err(TxnError::NotCoordinator), "a former coordinator confirms nothing");
+        bench.fails = None;
+
+        assert!(bench.write_markers().iter().all(|markers| markers.commit == commit));
+        assert_eq!(bench.txn().state, if commit { TxnState::CompleteCommit } else { TxnState::CompleteAbort });
+        assert_eq!(bench.add_as(second, 0, V2), Err(TxnError::Fenced));
+        let third = bench.init();
+        assert_eq!(bench.add_as(third, 0, V2), Ok(()));
+    }
+}
+
+#[test]
+fn a_producer_without_a_further_epoch_is_fenced_only_after_its_markers() {
+    let last = ProducerEpoch::LAST.get();
+    for (epoch, version) in [(last - 2, V2), (last - 1, V2), (5, V0)] {
+        let mut bench = Bench::new();
+        bench.init();
+        let producer = bench.jump_to(epoch);
+        bench.add_as(producer, 0, version).unwrap();
+        bench.end_as(producer, true, version).unwrap();
+        assert_eq!(bench.fence(), Err(TxnError::Concurrent), "{epoch}");
+    }
 }
 
 #[test]

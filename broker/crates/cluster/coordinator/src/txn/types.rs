@@ -155,6 +155,8 @@ pub struct InitProducer {
     pub expected: Option<ProducerIdentity>,
     /// The start of the transaction that the request is to abort, if it must end no other one.
     pub aborted_start: Option<Timestamp>,
+    /// Whether the caller needs no epoch of its own, and so need not wait for the markers of a transaction.
+    pub only_fences: bool,
     /// A new producer id, if the coordinator has asked for one.
     pub fresh: Option<ProducerId>,
 }

@@ -58,13 +58,19 @@ struct Bench {
 
 impl Bench {
     async fn start(dir: &Path) -> Self {
+        Self::start_with(dir, "", None).await
+    }
+
+    /// Starts a node with a node file, and with a socket for other nodes if the file has a `[cluster]` table.
+    async fn start_with(dir: &Path, file: &str, for_nodes: Option<TcpListener>) -> Self {
         let overrides = Overrides { data_dir: Some(dir.join("data")), ..Overrides::default() };
-        let options = NodeOptions::from_text(None, &overrides).unwrap();
+        let options = NodeOptions::from_text(Some(("node.toml", file, dir)), &overrides).unwrap();
         let seams = super::compiling_seams();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let advertised = HostPort { host: "127.0.0.1".to_owned(), port: address.port() };
-        let listeners = Listeners { clients: vec![(Tcp::new(listener, None, None), advertised)], nodes: None };
+        let nodes = for_nodes.map(|listener| Tcp::new(listener, None, None));
+        let listeners = Listeners { clients: vec![(Tcp::new(listener, None, None), advertised)], nodes };
         let node = Node::start_on(&options, seams, listeners).await.unwrap();
         Self { node, client: Peer::connect(address, "test").await.unwrap() }
     }

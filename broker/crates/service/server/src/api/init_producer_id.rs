@@ -7,6 +7,7 @@
 //!   block, it answers an idempotent producer with COORDINATOR_LOAD_IN_PROGRESS, unless it is the only broker.
 //! - Version 6 adds two-phase commit (KIP-939); Kafka 4.4 does not serve it.
 //! - With the field [`ABORTED_START_TAG`], the request aborts only the transaction that began at that time.
+//! - With the field [`FENCE_TAG`], it fences the producer without waiting for the markers of its last transaction.
 
 use super::{RequestContext, errors, txn_wire};
 use crate::stalls::{Hindrance, Obstacle};
@@ -15,7 +16,7 @@ use millrace_coordinator::txn::InitProducer;
 use millrace_model::Timestamp;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
-use millrace_protocol::node::ABORTED_START_TAG;
+use millrace_protocol::node::{ABORTED_START_TAG, FENCE_TAG};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -44,6 +45,7 @@ pub(super) async fn handle(cx: RequestContext, request: InitProducerIdRequest) -
         timeout_ms: request.transaction_timeout_ms,
         expected: expected.filter(|_| cx.version >= 3),
         aborted_start: aborted_start.map(|bytes| Timestamp::new(i64::from_be_bytes(bytes))),
+        only_fences: request.unknown_tagged_fields.contains_key(&FENCE_TAG),
         fresh: None,
     };
     match txn_wire::watched(&cx, cx.server.transactions.init(ask)).await {

@@ -2,11 +2,14 @@
 
 use super::*;
 use millrace_client::{GroupOffset, PendingOffsets, Producer, Retry};
+use millrace_coordinator::txn::{AddPartitions, TxnError, TxnState, TxnVersion};
+use millrace_metadata::MetadataVersion;
 use millrace_model::{LeaderEpoch, Offset};
 use std::collections::BTreeSet;
 
 const PARTITIONS: usize = 6;
 const GROUP: &str = "millrace-follow/orders/filter-fields";
+const COMPACTED: &str = "[topic.config]\n\"cleanup.policy\" = \"compact\"\n";
 
 /// Orders that arrive one by one in all partitions, and are copied to a single one.
 struct SteadyLoad {
@@ -17,9 +20,10 @@ struct SteadyLoad {
 }
 
 impl SteadyLoad {
-    async fn start(dir: &Path, output_config: &str) -> Self {
-        let bench = Bench::start(dir).await;
-        let orders = filtered("beginning").replace("partitions = 2", &format!("partitions = {PARTITIONS}"));
+    /// Adds lines to the table of the plugin, and to the file of its output.
+    async fn start(bench: Bench, plugin_keys: &str, output_config: &str) -> Self {
+        let mut orders = filtered("beginning").replace("partitions = 2", &format!("partitions = {PARTITIONS}"));
+        orders.push_str(plugin_keys);
         let output = format!("[topic]\nname = \"eu\"\npartitions = 1\n{output_config}");
         bench.apply(&[&orders, &output]).await;
         Self { bench, sent: 0, deadline: tokio::time::Instant::now() + Duration::from_secs(120) }
@@ -69,7 +73,7 @@ impl SteadyLoad {
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_share_transactions_and_copy_each_record_once_although_their_producer_is_fenced() {
     let dir = tempfile::tempdir().unwrap();
-    let mut load = SteadyLoad::start(dir.path(), "").await;
+    let mut load = SteadyLoad::start(Bench::start(dir.path()).await, "", "").await;
     let id = format!("{GROUP}/node-{}", load.bench.node.cluster().node_id());
     for _ in 0..3 {
         load.await_shared_commit(0..PARTITIONS).await;
@@ -88,7 +92,7 @@ async fn tasks_share_transactions_and_copy_each_record_once_although_their_produ
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_the_output_refuses_stops_only_its_own_partition() {
     let dir = tempfile::tempdir().unwrap();
-    let mut load = SteadyLoad::start(dir.path(), "[topic.config]\n\"cleanup.policy\" = \"compact\"\n").await;
+    let mut load = SteadyLoad::start(Bench::start(dir.path()).await, "", COMPACTED).await;
     load.await_shared_commit(0..PARTITIONS).await;
     let before_fault = load.sent;
     let without_key = built(BatchBuilder::new(), &[("", &value("eu", 0))]);
@@ -127,4 +131,74 @@ async fn a_successor_fences_the_shared_producer_that_its_offset_names() {
         let read = || io.client.group_offsets("task", None, PendingOffsets::Fail);
         assert_eq!(Producer::DURING_FAILOVER.run(read).await.unwrap()[0].offset, 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_successor_fences_the_shared_producer_although_a_marker_cannot_reach_another_partition() {
+    const ID: &str = "task/node-7";
+    for is_committed in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let bench = Bench::start(dir.path()).await;
+        // A file in the place of its directory keeps a partition from being opened.
+        let obstacle = dir.path().join("data/eu-0");
+        std::fs::write(&obstacle, "").unwrap();
+        bench.apply(&[ORDERS, EU]).await;
+        let io = &bench.node.io;
+        let coordinator = &bench.node.transactions;
+        let patiently = Retry::<FollowError>::within(Duration::from_secs(60));
+        let take_over = || patiently.run(|| commit_as_leader(io, "orders", LeaderEpoch::new(0)));
+        take_over().await.unwrap();
+
+        let offsets =
+            |offset| [GroupOffset::new("orders", PartitionId::new(0), Offset::new(offset), "1 shared=7".to_owned())];
+        let mut shared = Producer::transactional(&io.client, ID).await.unwrap();
+        shared.set_retry(Producer::DURING_FAILOVER);
+        shared.commit_with("task", &offsets(5)).await.unwrap();
+        shared.add_offsets("task", &offsets(6)).await.unwrap();
+        let producer = coordinator.describe(ID.into()).await.unwrap().producer;
+        let partitions = [("eu".into(), 0)].into();
+        coordinator.add(AddPartitions { id: ID.into(), producer, partitions, version: TxnVersion::V2 }).await.unwrap();
+        if is_committed {
+            shared.commit().await.unwrap();
+        }
+
+        take_over().await.unwrap();
+        let stuck = if is_committed { TxnState::PrepareCommit } else { TxnState::PrepareAbort };
+        assert_eq!(coordinator.describe(ID.into()).await.unwrap().state, stuck);
+
+        // The producer stays fenced when its transaction is complete.
+        std::fs::remove_file(obstacle).unwrap();
+        bench.node.partitions().open_failed();
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        while coordinator.describe(ID.into()).await.unwrap().state == stuck {
+            assert!(tokio::time::Instant::now() < deadline);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        shared.set_retry(Retry::NEVER);
+        let refusal = shared.add_offsets("task", &offsets(7)).await.unwrap_err();
+        assert!(
+            matches!(refusal.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)),
+            "{refusal}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_share_no_transaction_below_metadata_version_14() {
+    let dir = tempfile::tempdir().unwrap();
+    let for_nodes = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = for_nodes.local_addr().unwrap();
+    let file =
+        format!("node-id = 1\n[cluster]\nlisten = '{address}'\nseeds = ['{address}']\nmax-metadata-version = 13\n");
+    let bench = Bench::start_with(dir.path(), &file, Some(for_nodes)).await;
+    assert_eq!(bench.node.cluster().image().version(), MetadataVersion::V13);
+
+    let mut load = SteadyLoad::start(bench, "", "").await;
+    for _ in 0..20 {
+        load.send_to(0..PARTITIONS).await;
+        load.check([load.sent; PARTITIONS]).await;
+    }
+    assert_eq!(load.shared_batches(), 0);
+    let described = load.bench.node.transactions.describe(format!("{GROUP}/node-1").into()).await;
+    assert_eq!(described.err(), Some(TxnError::IdNotFound));
 }
