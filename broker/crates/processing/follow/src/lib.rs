@@ -83,6 +83,7 @@
 //! (`plugin-host/windows/`). The Rust SDK has the same windows in the guest, where they also run in unit tests. A test
 //! compares the two.
 
+mod absence;
 mod backoff;
 mod chain;
 mod changelog;
@@ -143,7 +144,7 @@ use query::Clearing;
 use readers::{Clearance, LateReaders};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use task::Task;
 use tokio::task::JoinSet;
@@ -380,7 +381,6 @@ impl FollowStage {
             control,
             committed: AtomicI64::new(0),
             scanned: AtomicI64::new(0),
-            has_refusals: AtomicBool::new(false),
             copy: former.map_or_else(empty, |former| Arc::clone(&former.task.copy)),
         });
         let mut running = JoinSet::new();

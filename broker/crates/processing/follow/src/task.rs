@@ -10,6 +10,7 @@ mod start;
 mod steps;
 mod windows;
 
+use crate::absence::Absence;
 use crate::backoff::{Attempt, Backoff};
 use crate::chain::{Chain, Step};
 use crate::changelog::{Changelog, StateCopy};
@@ -33,7 +34,7 @@ use redriven::InboxWatch;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use steps::{Passage, Work};
 use tokio::sync::SemaphorePermit;
@@ -75,8 +76,6 @@ pub(crate) struct Task {
     pub committed: AtomicI64,
     /// The offset up to which it has read. In a merged topic, records before that can still wait for their turns.
     pub scanned: AtomicI64,
-    /// Whether an output has refused a record that it had held for a round.
-    pub has_refusals: AtomicBool,
     /// What this task and the standby before it have read of the changelog. It is empty while the plugin uses the state.
     pub copy: Arc<tokio::sync::Mutex<StateCopy>>,
 }
@@ -89,17 +88,19 @@ impl Task {
         let mut stop = None::<Stop>;
         let mut timekeeper = Timekeeper::new(&self);
         let mut portion = Portion::new();
+        let mut absence = Absence::new();
         loop {
             let began = Instant::now();
             let mut attempt = Attempt::default();
-            let Err(error) = self.follow(&started, &mut stop, &mut attempt, &mut timekeeper, &mut portion).await;
+            let Err(error) =
+                self.follow(&started, &mut stop, &mut attempt, &mut timekeeper, &mut portion, &mut absence).await;
             // The next attempt aborts the transaction, and takes fewer records or waits until its results are paid for.
             if self.account.end() {
                 continue;
             }
             // The fault policy needs the record's source, which only a task that holds no batches still has.
             if matches!(error, FollowError::HeldRecordRefused) {
-                self.has_refusals.store(true, Ordering::Relaxed);
+                absence.note_refusal();
                 continue;
             }
             attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
@@ -176,6 +177,7 @@ impl Task {
         attempt: &mut Attempt,
         timekeeper: &mut Timekeeper,
         portion: &mut Portion,
+        absence: &mut Absence,
     ) -> Result<Infallible, FollowError> {
         let partition = self.io.partitions.get(self.at).ok_or(FollowError::NotOpen)?;
         self.check_epoch(&partition)?;
@@ -210,6 +212,7 @@ impl Task {
             timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
         timekeeper.begin_time_log(self, offset, claim.progress).await?;
+        absence.begin(attempt.restoring);
         let mut is_behind = true;
         let mut inbox = InboxWatch::default();
         let mut awaited: Vec<_> = self.chain.steps.iter().map(|_| Awaited::default()).collect();
@@ -242,7 +245,7 @@ impl Task {
                 claim.ahead_of_cleaner = Some(self.io.clock.now());
             }
             let round = if is_behind { None } else { self.chain.rounds.join(self, timekeeper.is_fed()).await };
-            let round = round.zip(self.max_held_batch());
+            let round = round.filter(|_| absence.is_over()).zip(self.max_held_batch());
             self.account.await_turn().await;
             self.await_rights().await;
             let unread = offset.max(claim.cursor.scanned);
@@ -308,7 +311,7 @@ impl Task {
     /// own transaction, or if the plugins of an output could refuse them or delay the other tasks.
     fn max_held_batch(&self) -> Option<usize> {
         let outputs = self.chain.outputs(&self.io).ok()?;
-        if outputs.have_plugins || self.account.target().is_some() || self.has_refusals.load(Ordering::Relaxed) {
+        if outputs.have_plugins || self.account.target().is_some() {
             return None;
         }
         let all = outputs.results.iter().chain(outputs.dead_letters.iter().flatten());

@@ -107,6 +107,21 @@ async fn a_record_that_the_output_refuses_stops_only_its_own_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_task_returns_to_the_rounds_after_the_output_has_refused_a_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut load = SteadyLoad::start(Bench::start(dir.path()).await, "on-fault = \"drop\"\n", COMPACTED).await;
+    // With only two partitions, each shared batch has records of the first.
+    load.await_shared_commit(0..2).await;
+    let without_key = built(BatchBuilder::new(), &[("", &value("eu", 0))]);
+    load.bench.produce(0, without_key, None).await;
+    load.send_to(0..2).await;
+    load.check([load.sent, load.sent, 0, 0, 0, 0]).await;
+
+    load.await_shared_commit(0..2).await;
+    load.check([load.sent, load.sent, 0, 0, 0, 0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_successor_fences_the_shared_producer_that_its_offset_names() {
     let dir = tempfile::tempdir().unwrap();
     let bench = Bench::start(dir.path()).await;
