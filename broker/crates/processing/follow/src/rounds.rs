@@ -3,11 +3,12 @@
 //! ```text
 //! task 0 ── join ─┐          ┌─ reads, calls its plugins ── contribution ─┐
 //! task 1 ── join ─┼─ pace ───┼─ reads, calls its plugins ── contribution ─┼─ one transaction (`follow/shared.rs`)
-//! task 2 ── join ─┘          └─ too slow, or too much: commits alone      ┘
+//! task 2 ── join ─┘          └─ too much: commits alone                   ┘
 //! ```
 //!
 //! Invariants:
-//! - No shared transaction is open while a plugin runs. A task that is slow or has stopped only misses the round.
+//! - No shared transaction waits for a plugin. The contribution of a slow task goes into the next round. If it committed
+//!   alone, a busy node would get a marker for each pair of a task and an output partition, and so become busier still.
 //! - A task with a backlog does not join, so it neither waits for a round nor delays one.
 
 use crate::shared::{Contribution, Outcome, SharedProducer, shared_id};
@@ -19,6 +20,7 @@ use millrace_topic_io::output::OutputBatch;
 use millrace_topic_io::{Pace, TopicIo};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -36,12 +38,19 @@ const LONGEST_COLLECTION: Duration = Duration::from_millis(250);
 
 /// The rounds of one chain. They end when this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Rounds(OnceLock<(mpsc::UnboundedSender<JoinRequest>, JoinSet<()>)>);
+pub(crate) struct Rounds(OnceLock<(mpsc::UnboundedSender<Request>, JoinSet<()>)>);
+
+enum Request {
+    Join(JoinRequest),
+    /// A contribution that has missed its round, with the generation that its task has joined.
+    Late(Contribution, Option<u64>),
+}
 
 struct JoinRequest {
     /// Whether other plugins write to the topic.
     is_fed: bool,
     reply: oneshot::Sender<Participant>,
+    requests: mpsc::UnboundedSender<Request>,
 }
 
 /// The place of a task in a round, which waits until this is dropped or has contributed.
@@ -50,6 +59,7 @@ pub(crate) struct Participant {
     /// The generation of the shared producer, if that is ready.
     pub generation: Option<u64>,
     contributions: mpsc::UnboundedSender<Contribution>,
+    requests: mpsc::UnboundedSender<Request>,
 }
 
 impl Rounds {
@@ -64,7 +74,7 @@ impl Rounds {
             (sender, running)
         });
         let (reply, participant) = oneshot::channel();
-        requests.send(JoinRequest { is_fed, reply }).ok()?;
+        requests.send(Request::Join(JoinRequest { is_fed, reply, requests: requests.clone() })).ok()?;
         participant.await.ok()
     }
 }
@@ -74,7 +84,9 @@ impl Participant {
     /// generation.
     pub async fn contribute(self, batches: Vec<OutputBatch>, offsets: Vec<(String, GroupOffset)>) -> Outcome {
         let (reply, outcome) = oneshot::channel();
-        if self.contributions.send(Contribution { batches, offsets, reply }).is_err() {
+        if let Err(SendError(late)) = self.contributions.send(Contribution { batches, offsets, reply })
+            && self.requests.send(Request::Late(late, self.generation)).is_err()
+        {
             return Outcome::NotCommitted;
         }
         drop(self);
@@ -82,12 +94,16 @@ impl Participant {
     }
 }
 
-async fn run(io: Arc<TopicIo>, topic: TopicId, id: String, mut requests: mpsc::UnboundedReceiver<JoinRequest>) {
+async fn run(io: Arc<TopicIo>, topic: TopicId, id: String, mut requests: mpsc::UnboundedReceiver<Request>) {
     let mut producer = SharedProducer::new(Arc::clone(&io), id);
     let mut pace = Pace::new();
     let mut fed_pace = Pace::with_interval(FED_INTERVAL);
+    let mut is_fed = false;
     while let Some(first) = requests.recv().await {
-        if first.is_fed {
+        if let Request::Join(join) = &first {
+            is_fed = join.is_fed;
+        }
+        if is_fed {
             fed_pace.wait().await;
             await_markers(&io, topic).await;
         } else {
@@ -116,15 +132,21 @@ async fn await_markers(io: &TopicIo, topic: TopicId) {
 
 /// Admits tasks until all of them have contributed or left. Returns the contributions and the number of tasks.
 async fn collect(
-    first: JoinRequest,
-    requests: &mut mpsc::UnboundedReceiver<JoinRequest>,
+    first: Request,
+    requests: &mut mpsc::UnboundedReceiver<Request>,
     generation: Option<u64>,
 ) -> (Vec<Contribution>, usize) {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let mut participants = 0;
-    let mut admit = |request: JoinRequest, contributions| {
+    let mut admit = |request, contributions: mpsc::UnboundedSender<Contribution>| {
         participants += 1;
-        drop(request.reply.send(Participant { generation, contributions }));
+        match request {
+            Request::Join(JoinRequest { reply, requests, .. }) => {
+                drop(reply.send(Participant { generation, contributions, requests }));
+            }
+            Request::Late(late, joined) if joined == generation => drop(contributions.send(late)),
+            Request::Late(late, _) => late.reply.send(Outcome::NotCommitted).unwrap_or_default(),
+        }
     };
     admit(first, sender.clone());
     while let Ok(request) = requests.try_recv() {
@@ -146,9 +168,11 @@ async fn collect(
                 deadline = latest.min(Instant::now() + CONTRIBUTION_WAIT);
             }
             () = sleep_until(deadline) => break,
-            // If the round has just closed, the request is dropped, and its task commits alone.
-            Some(request) = requests.recv() => if let Some(sender) = while_open.upgrade() {
-                admit(request, sender);
+            Some(request) = requests.recv() => match (while_open.upgrade(), request) {
+                (Some(sender), request) => admit(request, sender),
+                // The round has just closed, which is so rare that the task can commit alone.
+                (None, Request::Late(late, _)) => late.reply.send(Outcome::NotCommitted).unwrap_or_default(),
+                (None, Request::Join(_)) => {}
             },
         }
     }
@@ -163,30 +187,39 @@ async fn collect(
 mod tests {
     use super::*;
 
-    fn request() -> (JoinRequest, oneshot::Receiver<Participant>) {
+    fn request(requests: &mpsc::UnboundedSender<Request>) -> (Request, oneshot::Receiver<Participant>) {
         let (reply, participant) = oneshot::channel();
-        (JoinRequest { is_fed: false, reply }, participant)
+        (Request::Join(JoinRequest { is_fed: false, reply, requests: requests.clone() }), participant)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_task_misses_the_round_and_is_told_to_commit_alone() {
-        let (sender, mut requests) = mpsc::unbounded_channel();
-        let (first, quick) = request();
-        let (second, slow) = request();
-        assert!(sender.send(second).is_ok());
-        tokio::spawn(async move { quick.await.unwrap().contribute(Vec::new(), Vec::new()).await });
+    async fn a_slow_task_contributes_to_the_next_round_unless_that_has_another_generation() {
+        for (next_generation, expected) in [(Some(1), 1), (Some(2), 0), (None, 0)] {
+            let (sender, mut requests) = mpsc::unbounded_channel();
+            let (first, quick) = request(&sender);
+            let (second, slow) = request(&sender);
+            assert!(sender.send(second).is_ok());
+            tokio::spawn(async move { quick.await.unwrap().contribute(Vec::new(), Vec::new()).await });
 
-        let began = Instant::now();
-        let (contributions, participants) = collect(first, &mut requests, Some(1)).await;
-        assert_eq!((contributions.len(), participants), (1, 2));
-        assert!(began.elapsed() < 2 * CONTRIBUTION_WAIT);
-        assert_eq!(slow.await.unwrap().contribute(Vec::new(), Vec::new()).await, Outcome::NotCommitted);
+            let began = Instant::now();
+            let (contributions, participants) = collect(first, &mut requests, Some(1)).await;
+            assert_eq!((contributions.len(), participants), (1, 2));
+            assert!(began.elapsed() < 2 * CONTRIBUTION_WAIT);
+
+            let outcome = tokio::spawn(async move { slow.await.unwrap().contribute(Vec::new(), Vec::new()).await });
+            let late = requests.recv().await.unwrap();
+            let (contributions, _) = collect(late, &mut requests, next_generation).await;
+            assert_eq!(contributions.len(), expected);
+            if expected == 0 {
+                assert_eq!(outcome.await.unwrap(), Outcome::NotCommitted);
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_round_ends_as_soon_as_its_last_task_has_left() {
-        let (_sender, mut requests) = mpsc::unbounded_channel();
-        let (first, participant) = request();
+        let (sender, mut requests) = mpsc::unbounded_channel();
+        let (first, participant) = request(&sender);
         tokio::spawn(async move { drop(participant.await) });
         let began = Instant::now();
         assert!(collect(first, &mut requests, None).await.0.is_empty());

@@ -28,6 +28,8 @@ use tokio::time::{Instant, timeout};
 
 /// The time for the writes of a transaction, and again for its end. One slow partition delays the other tasks no longer.
 const TIME_LIMIT: Duration = Duration::from_secs(1);
+/// The further time for each task. A busy node must not give up a large transaction, because its tasks alone need more.
+const TIME_PER_TASK: Duration = Duration::from_millis(25);
 /// The time for which tasks commit alone after a failure. It doubles with each further one, up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
@@ -135,7 +137,9 @@ impl SharedProducer {
         if replies.is_empty() {
             return;
         }
-        let outcome = self.transact(batches, offsets).await;
+        let tasks = u32::try_from(replies.len()).unwrap_or(u32::MAX);
+        let limit = self.io.cluster.stretch(TIME_LIMIT + tasks * TIME_PER_TASK);
+        let outcome = self.transact(batches, offsets, limit).await;
         if outcome != Outcome::Committed {
             self.producer = None;
             self.pause();
@@ -147,9 +151,13 @@ impl SharedProducer {
         }
     }
 
-    async fn transact(&mut self, batches: Vec<OutputBatch>, offsets: BTreeMap<String, Vec<GroupOffset>>) -> Outcome {
+    async fn transact(
+        &mut self,
+        batches: Vec<OutputBatch>,
+        offsets: BTreeMap<String, Vec<GroupOffset>>,
+        limit: Duration,
+    ) -> Outcome {
         let Some(producer) = &mut self.producer else { return Outcome::NotCommitted };
-        let limit = self.io.cluster.stretch(TIME_LIMIT);
         let written = timeout(limit, write(&self.io, producer, batches, &offsets)).await;
         if !matches!(written, Ok(Ok(true))) {
             tracing::debug!(id = self.id, ?written, "a shared transaction has failed, so its tasks commit alone");
