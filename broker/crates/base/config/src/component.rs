@@ -3,22 +3,23 @@
 use super::builtin::{OPTIONAL, SIMILAR_PLUGINS};
 use super::suggest::nearest;
 use millrace_metadata::{Image, Plugin};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message, own_words};
 use thiserror::Error;
 
 /// A plugin that a config names and that the plugin store lacks.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum MissingPlugin {
     #[error(
         "the plugin store has no plugin {name}; {} (plugins in the plugin store: {})",
         advice_for_name(name, stored),
-        if stored.is_empty() { "none".to_owned() } else { stored.join(", ") }
+        if stored.is_empty() { Message::from("none") } else { stored.join(", ").into() }
     )]
     Name { name: String, stored: Vec<String> },
     #[error(
         "the plugin store has no version {} of {name}; it has {}",
-        wanted.as_deref().unwrap_or("with a number"),
+        wanted.clone().map_or_else(|| Message::from("with a number"), Message::from),
         stored.join(", ")
     )]
     Version { name: String, wanted: Option<String>, stored: Vec<String> },
@@ -27,14 +28,17 @@ pub enum MissingPlugin {
          not; add it with this command in Millrace's repository: plugins/optional/add {0}"
     )]
     Optional(String),
-    #[error("{class} is not the name of a plugin, and Java classes cannot run here; {}", advice_for_class(class))]
+    #[error(
+        "{class} is not the name of a plugin, and Java classes cannot run here; {}",
+        Message::from(advice_for_class(class))
+    )]
     JavaClass { class: String },
 }
 
-fn advice_for_name(name: &str, stored: &[String]) -> String {
+fn advice_for_name(name: &str, stored: &[String]) -> Message {
     match nearest(name, stored.iter().map(String::as_str)) {
-        Some(near) => format!("did you mean {near}?"),
-        None => format!("push it with: millrace plugin push FILE.wasm --name {name}"),
+        Some(near) => message!("did you mean {near}?"),
+        None => message!("push it with: millrace plugin push FILE.wasm --name {name}"),
     }
 }
 

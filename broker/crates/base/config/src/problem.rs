@@ -33,14 +33,9 @@ impl FileLocation {
         Self { file: "environment".to_owned(), line: 0, key: name.to_owned() }
     }
 
-    /// Creates a problem at this place.
-    pub fn problem(&self, reason: impl ToString) -> Problem {
-        Problem { place: self.clone(), column: 0, reason: reason.to_string(), missing_topic: None, message: None }
-    }
-
-    /// Like [`Self::problem`], for a reason that can name a topic which the author of the file may not describe.
-    pub fn problem_with(&self, reason: &Message) -> Problem {
-        Problem { message: Some(Box::new(reason.clone())), ..self.problem(reason) }
+    /// Creates a problem at this place. A message or an error keeps its own words.
+    pub fn problem(&self, reason: impl fmt::Display) -> Problem {
+        Problem { place: self.clone(), column: 0, reason: Message::of(&reason), missing_topic: None }
     }
 }
 
@@ -55,13 +50,17 @@ pub struct Problem {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub column: usize,
     /// What is wrong, and how to correct it.
-    pub reason: String,
+    pub reason: Message,
     /// The output, the input or the dead-letter topic of a plugin, if the problem is that it does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_topic: Option<Box<str>>,
-    /// The reason with its operands, from which the HTTP port renders it for its caller.
-    #[serde(skip)]
-    pub message: Option<Box<Message>>,
+}
+
+impl Problem {
+    /// Returns its line, as a warning.
+    pub fn message(&self) -> Message {
+        Message::of(self)
+    }
 }
 
 const fn is_zero(number: &usize) -> bool {
@@ -81,10 +80,18 @@ impl fmt::Display for Problem {
             write!(f, ": {}", self.place.key)?;
         }
         f.write_str(": ")?;
-        // The reason may quote the file. Its author must not be able to add lines to the log.
-        self.reason.chars().try_for_each(|char| match char {
-            char if char.is_control() => write!(f, "{}", char.escape_default()),
-            char => f.write_char(char),
+        write!(OneLine(f), "{}", self.reason)
+    }
+}
+
+/// Escapes control characters. A reason may quote the file, whose author must not be able to add lines to the log.
+struct OneLine<'a>(&'a mut dyn fmt::Write);
+
+impl fmt::Write for OneLine<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        text.chars().try_for_each(|char| match char {
+            char if char.is_control() => write!(self.0, "{}", char.escape_default()),
+            char => self.0.write_char(char),
         })
     }
 }
@@ -110,6 +117,13 @@ impl Problems {
         self.0.iter()
     }
 
+    /// Marks problems that a parser has found in the files of a request. They name no topic that its sender does not know.
+    #[must_use]
+    pub fn of_request(self) -> Self {
+        let mark = |problem: Problem| Problem { reason: Message::own(problem.reason.to_string()), ..problem };
+        Self(self.0.into_iter().map(mark).collect())
+    }
+
     /// Returns the problems as a vector.
     pub fn into_vec(self) -> Vec<Problem> {
         self.0
@@ -125,6 +139,13 @@ impl From<Problem> for Problems {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_line_of_a_problem_keeps_the_own_words_of_its_reason() {
+        let topic = "a\nb";
+        let problem = FileLocation::file("f").problem(millrace_model::message!("there is no topic {topic}"));
+        assert_eq!(problem.message().map_operands(&str::to_uppercase), "F: there is no topic A\\NB");
+    }
 
     #[test]
     fn a_problem_is_one_line_whatever_it_quotes() {

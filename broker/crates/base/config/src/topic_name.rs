@@ -1,8 +1,10 @@
 //! The names of topics in configs.
 
+use millrace_model::own_words;
 use thiserror::Error;
 
 /// The rule that the name of a topic in a config breaks.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum InvalidTopicName {

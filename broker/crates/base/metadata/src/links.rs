@@ -8,7 +8,7 @@ use crate::{
     ApplyError, Attachment, Dependent, DependentPart, Follow, Image, InternalTopic, LookupTable, Query, Response,
     Stage, Topic,
 };
-use millrace_model::{IntoOrdered as _, Message, TopicId, message};
+use millrace_model::{IntoOrdered as _, Message, TopicId, message, own_words};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,6 +37,7 @@ pub enum Precondition {
 }
 
 /// The reason why an attachment cannot use a topic as it wants to.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum LinkError {
@@ -62,7 +63,7 @@ pub enum LinkError {
     InputGetsResults(String),
     #[error("{target} gets dead letters of the produce stage from {of}, so it cannot have plugins at that stage")]
     DeadLettersPassPlugins { target: String, of: String },
-    #[error("{why}; set \"{key}\" = \"{value}\" for {table}")]
+    #[error("{why}; set \"{key}\" = \"{value}\" for {table}", why = Message::from(*why), key = Message::from(*key))]
     TableLacksConfig { table: String, key: &'static str, value: String, why: &'static str },
     #[error("records can be deleted only if the topic's cleanup.policy contains delete")]
     CannotDelete,

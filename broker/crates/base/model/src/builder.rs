@@ -15,6 +15,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 /// Why a batch could not be built.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BuildError {
     /// A record is too large.

@@ -41,6 +41,7 @@ impl fmt::Debug for ContentHash {
 }
 
 /// The text is not a content hash.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("a content hash is 64 hexadecimal digits, not '{0}'")]
 pub struct ContentHashError(String);

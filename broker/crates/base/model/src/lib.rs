@@ -59,7 +59,7 @@ pub use ids::{
 };
 pub use join::join_all;
 pub use log_limiter::LogLimiter;
-pub use message::{Message, OwnMark, OwnWords};
+pub use message::{Message, OwnMark, OwnWords, Sentence};
 pub use millis::{duration_of, millis};
 pub use millrace_message_macros::{message, own_words};
 pub use mutex::lock;

@@ -87,7 +87,8 @@ impl Message {
         recorder.finish()
     }
 
-    /// Creates a message without operands. The text must be computed only from constants, numbers, and the request that it answers.
+    /// Creates a message without operands. The text must be computed only from constants, numbers, and what its reader has
+    /// sent or may read.
     pub fn own(text: String) -> Self {
         Self { own_words: Box::new([(0, text.len())]), text }
     }
@@ -184,6 +185,13 @@ impl From<String> for Message {
         Self { text, own_words: OwnWords::default() }
     }
 }
+
+/// What the constructors of errors take as their text. A `String` is not among them, because it has lost its own words.
+pub trait Sentence: Into<Message> {}
+
+impl Sentence for Message {}
+
+impl Sentence for &'static str {}
 
 impl Deref for Message {
     type Target = str;

@@ -1,13 +1,14 @@
 //! The reasons why a secret cannot be read. None has a part of a secret.
 
 use millrace_config::Problem;
-use millrace_model::BoxError;
+use millrace_model::{BoxError, own_words};
 use std::io;
 use std::path::PathBuf;
 use text_lines::NotText;
 use thiserror::Error;
 
 /// The reason why a source of secrets has no text. It does not name the source.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum ReadError {
@@ -32,6 +33,7 @@ pub enum TokenFileError {
 }
 
 /// The reason why a reference cannot be replaced by its secret.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum SecretError {

@@ -1,7 +1,7 @@
 //! The errors of the client.
 
 use crate::LoginError;
-use millrace_model::{BoxError, NodeId, PartitionId};
+use millrace_model::{BoxError, NodeId, PartitionId, own_words};
 use millrace_peer::PeerError;
 use millrace_protocol::{DecodeError, ErrorCode, StrBytes};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::{fmt, io};
 use thiserror::Error;
 
 /// The reason why a request, or one of its partitions, has failed.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// There is no response, so the request may have taken effect.
@@ -85,6 +86,7 @@ pub enum ClientError {
 }
 
 /// The reason why a broker did not answer.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum TransportError {
     /// The connection failed, or the request or the response cannot be converted.

@@ -6,13 +6,14 @@ use crate::topic_admin::{APPEND, SET, single};
 use crate::{Client, ClientError, ConfigOwner, CoordinatorKind, Destination, check_with, text};
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{QUEUE_START, Source, WORKER_TOPICS, declared_topics, is_queue};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, own_words};
 use millrace_protocol::messages::IncrementalAlterConfigsRequest;
 use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use std::collections::BTreeMap;
 use thiserror::Error;
 
 /// The reason why a worker cannot have a queue that does not exist yet.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum QueueRefusal {
     /// A queue holds back retention, so the right to read is not enough to create it.

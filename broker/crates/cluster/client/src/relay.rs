@@ -9,7 +9,7 @@ use crate::{Client, ClientError, Destination, Transport, TransportError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_access::Identity;
-use millrace_model::NodeId;
+use millrace_model::{Message, NodeId, message, own_words};
 use millrace_peer::{AnyRequest, PeerError};
 use millrace_protocol::header::{SIZE_LEN, end_response};
 use millrace_protocol::messages::{FetchRequest, ProduceRequest};
@@ -77,24 +77,25 @@ relayed! {
 }
 
 /// The reason why a node has no response for a client.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum RelayError {
     /// The request is malformed, or is not passed on.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Message),
     /// The request names a node that is no broker.
     #[error("the cluster has no broker {0}")]
     UnknownBroker(NodeId),
     /// No broker has got the request.
     #[error("{0}")]
-    Unsent(String),
+    Unsent(Message),
     /// The broker may have got it.
     #[error("broker {broker} did not answer ({reason}); the request may have taken effect")]
     NoResponse {
         /// The broker.
         broker: NodeId,
         /// The reason.
-        reason: String,
+        reason: Message,
     },
 }
 
@@ -183,12 +184,11 @@ impl Client {
     /// parts: the correlation id and the rest. Neither the request nor the response has a size field.
     pub fn relay(&self, to: Option<NodeId>, frame: Bytes) -> BoxFuture<'_, Result<[Bytes; 2], RelayError>> {
         Box::pin(async move {
-            let not_for_client =
-                || RelayError::Unsent("only a node that acts for a client passes requests on".to_owned());
+            let not_for_client = || RelayError::Unsent("only a node that acts for a client passes requests on".into());
             let Transport::Node(node) = &self.0 else { return Err(not_for_client()) };
             let request = Relayed::new(frame.clone(), node.caller.client().ok_or_else(not_for_client)?)
-                .map_err(RelayError::Invalid)?;
-            let mut outcome = Err(RelayError::Unsent("no broker of the cluster is running".to_owned()));
+                .map_err(|reason| RelayError::Invalid(Message::own(reason)))?;
+            let mut outcome = Err(RelayError::Unsent("no broker of the cluster is running".into()));
             for broker in node.candidates(to)? {
                 outcome = node.relay(broker, &request, frame.clone()).await;
                 if !matches!(outcome, Err(RelayError::Unsent(_))) {
@@ -234,19 +234,19 @@ impl NodeTransport {
         let no_response = |reason| RelayError::NoResponse { broker, reason };
         if broker == self.local.node_id() {
             let answer = tokio::time::timeout(LIMIT, self.local.answer_relayed(&self.caller, frame)).await;
-            let answer = answer.map_err(|_| no_response(format!("no response within {LIMIT:?}")))?;
-            return answer.map_err(|error| no_response(error.to_string()));
+            let answer = answer.map_err(|_| no_response(message!("no response within {LIMIT:?}")))?;
+            return answer.map_err(|error| no_response(Message::of(&error)));
         }
-        let no_address = || RelayError::Unsent(format!("broker {broker} has no address for other nodes"));
+        let no_address = || RelayError::Unsent(message!("broker {broker} has no address for other nodes"));
         let address = self.local.address_of(broker).ok_or_else(no_address)?;
         match self.peers.exchange((broker, &address), request, LIMIT).await {
             Ok(response) => Ok(response.frame),
             Err(PeerError::Version { .. }) => {
                 let RequestHeader { key, version, .. } = &request.header;
-                Err(RelayError::Invalid(format!("broker {broker} does not serve version {version} of {key}")))
+                Err(RelayError::Invalid(message!("broker {broker} does not serve version {version} of {key}")))
             }
-            Err(error) if error.is_unsent() => Err(RelayError::Unsent(format!("broker {broker}: {error}"))),
-            Err(error) => Err(no_response(error.to_string())),
+            Err(error) if error.is_unsent() => Err(RelayError::Unsent(message!("broker {broker}: {error}"))),
+            Err(error) => Err(no_response(Message::of(&error))),
         }
     }
 }

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join_all};
 use millrace_metadata::{Attachment, Broker, ContentHash, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all};
+use millrace_model::{IntoOrdered as _, NodeId, TopicId, join_all, message};
 use millrace_plugin_types::{MAX_COMPONENT, RefusalInfo, ShadowReport};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -150,7 +150,7 @@ impl ClusterHandle {
             Ok(Err(error)) => error,
             Err(_) => {
                 let limit = CONFIRMATION_TIMEOUT.as_secs();
-                PluginError::failed(format!("node {node} has not confirmed the change within {limit} s"))
+                PluginError::failed(message!("node {node} has not confirmed the change within {limit} s"))
             }
         };
         topics.into_iter().map(|topic| (topic, error.clone())).collect()
@@ -259,7 +259,7 @@ impl ClusterHandle {
                 }
                 // Only a controller can fence a broker that is dead.
                 Err(error) if self.live_controller().is_none() && began.elapsed() > WITHOUT_CONTROLLER => {
-                    let reason = format!("it does not answer, and the cluster has no controller: {error}");
+                    let reason = message!("it does not answer, and the cluster has no controller: {error}");
                     return Err(PluginError::failed(reason).of_node(node));
                 }
                 Err(error) => tracing::debug!(%node, %error, "a broker does not answer yet"),

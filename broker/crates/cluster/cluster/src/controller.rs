@@ -167,7 +167,7 @@ impl Quorum {
 
     /// Proposes a command of the controller. It is not forwarded: another controller has to decide for itself.
     pub(super) async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
-        let stopped = || ProposeError::Stopped { reason: "the node shuts down".to_owned() };
+        let stopped = || ProposeError::Stopped { reason: "the node shuts down".into() };
         let (proposal, answered) = PendingProposal::new(command, true)?;
         let applied = async {
             self.queue.send(proposal).await.map_err(|_| stopped())?;

@@ -2,7 +2,7 @@
 
 use crate::Protection;
 use millrace_metadata::{ApplyError, MetadataVersion};
-use millrace_model::NodeId;
+use millrace_model::{Message, NodeId, own_words};
 use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -236,6 +236,7 @@ pub enum JoinError {
 }
 
 /// The reason why a proposal failed.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
     /// The state machine refused the command.
@@ -275,12 +276,12 @@ pub enum ProposeError {
     #[error("it is not known whether the command took effect: {reason}")]
     Unknown {
         /// The failure.
-        reason: String,
+        reason: Message,
     },
     /// The node is shutting down, or its metadata log has failed.
     #[error("the metadata log has stopped: {reason}")]
     Stopped {
         /// The reason.
-        reason: String,
+        reason: Message,
     },
 }

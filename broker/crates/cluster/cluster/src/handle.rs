@@ -122,7 +122,7 @@ impl ClusterHandle {
     /// [`Self::image`]. The same holds for an error of the metadata, which depends on the changes before.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Response, ProposeError>> {
         Box::pin(async move {
-            let stopped = || ProposeError::Stopped { reason: "the node shuts down".to_owned() };
+            let stopped = || ProposeError::Stopped { reason: "the node shuts down".into() };
             let bytes = self.inner.group.published.snapshot_bytes.load(Ordering::Relaxed);
             if bytes > FULL && command.adds() {
                 return Err(ProposeError::MetadataFull { bytes, limit: FULL });

@@ -6,7 +6,7 @@
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
 use super::witness::{Confirmed, Mark};
 use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, MetadataVersion, Response};
-use millrace_model::{NodeId, TopicId};
+use millrace_model::{Message, NodeId, TopicId, message, own_words};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,6 +92,7 @@ pub(super) enum PluginRequest {
 }
 
 /// Why a node does not answer a request.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RequestError {
@@ -123,7 +124,7 @@ pub struct PluginError {
     #[serde(default)]
     pub kind: PluginErrorKind,
     /// The reason.
-    pub reason: String,
+    pub reason: Message,
 }
 
 /// The kind of a [`PluginError`].
@@ -142,13 +143,13 @@ pub enum PluginErrorKind {
 
 impl PluginError {
     /// Creates an error of the kind [`PluginErrorKind::Failed`].
-    pub fn failed(reason: impl ToString) -> Self {
-        Self { kind: PluginErrorKind::Failed, reason: reason.to_string() }
+    pub fn failed(reason: impl std::fmt::Display) -> Self {
+        Self { kind: PluginErrorKind::Failed, reason: Message::of(&reason) }
     }
 
     /// Adds the node whose error it is.
     pub(super) fn of_node(self, node: NodeId) -> Self {
-        Self { reason: format!("node {node}: {}", self.reason), ..self }
+        Self { reason: message!("node {node}: {}", self.reason), ..self }
     }
 }
 

@@ -5,7 +5,7 @@ use super::machine::Published;
 use super::messages::{NodeRequest, RequestError, SnapshotPart};
 use super::pace::{Pace, backed_off, vote_timeout};
 use super::types::{Member, Types, Vote, node_id};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, own_words};
 use millrace_peer::{PeerError, Peers, SharedConnection};
 use openraft::error::{
     Fatal, InstallSnapshotError, PayloadTooLarge, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
@@ -37,6 +37,7 @@ const REMOVED_BACKOFF: Duration = Duration::from_secs(10);
 type Failure<E = RaftError<u64>> = RPCError<u64, Member, E>;
 
 /// Why another node did not answer.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum CallError {
     /// The connection failed.
@@ -72,6 +73,7 @@ impl CallError {
 }
 
 /// Why another node has not sent a report or a component.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum AskError {

@@ -4,7 +4,9 @@ use super::handle::ClusterHandle;
 use super::messages::NodeRequest;
 use super::network::AskError;
 use futures::future::BoxFuture;
-use millrace_model::{IntoOrdered as _, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock};
+use millrace_model::{
+    IntoOrdered as _, Message, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock, message,
+};
 use millrace_problems::{Code, Disks, Problem};
 use std::ops::Range;
 use std::time::Duration;
@@ -64,12 +66,12 @@ impl ClusterHandle {
     }
 
     /// Like [`Disks::explain`], with the answers of the other nodes.
-    pub fn explain_failed_write(&self, error: String) -> BoxFuture<'_, String> {
+    pub fn explain_failed_write(&self, error: Message) -> BoxFuture<'_, Message> {
         Box::pin(async move {
             if self.quorum().is_some() && self.problems().disks().begin_asking() {
                 self.ask_for_disks().await;
             }
-            self.problems().disks().explain(&error)
+            message!("{error}{}", Message::own(self.problems().disks().explain(&"")))
         })
     }
 

@@ -11,7 +11,7 @@ use super::proposal::{AnswerSender, Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::types::{Member, Outcome, Proposal};
 use millrace_metadata::Command;
-use millrace_model::NodeId;
+use millrace_model::{Message, NodeId, message};
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,7 +127,7 @@ fn fail(answers: impl Iterator<Item = AnswerSender>, error: &ProposeError) {
     answers.for_each(|answer| drop(answer.send(Err(error.clone()))));
 }
 
-fn unknown(reason: impl Into<String>) -> ProposeError {
+fn unknown(reason: impl Into<Message>) -> ProposeError {
     ProposeError::Unknown { reason: reason.into() }
 }
 
@@ -140,7 +140,7 @@ fn failure(error: RaftError<u64, ClientWriteError<u64, Member>>, proposal: &Prop
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             ProposeError::NotController { controller: forward.leader_id.and_then(super::types::node_id) }
         }
-        other => ProposeError::Stopped { reason: other.to_string() },
+        other => ProposeError::Stopped { reason: other.to_string().into() },
     }
 }
 
@@ -173,7 +173,7 @@ impl Quorum {
             biased;
             results = sent => results,
             () = self.succeeded(controller) => {
-                return give_up(batch, unknown(format!("node {controller} was the controller and failed")));
+                return give_up(batch, unknown(message!("node {controller} was the controller and failed")));
             }
         };
         match results {
@@ -185,13 +185,13 @@ impl Quorum {
                 }
                 again
             }
-            Ok(results) => give_up(batch, unknown(format!("node {controller} returned {} results", results.len()))),
+            Ok(results) => give_up(batch, unknown(message!("node {controller} returned {} results", results.len()))),
             Err(error) if error.had_no_effect() => {
                 tracing::debug!(%controller, %error, "a proposal could not be forwarded; trying again");
                 tokio::time::sleep(self.retry_pause()).await;
                 batch
             }
-            Err(error) => give_up(batch, unknown(error.to_string())),
+            Err(error) => give_up(batch, unknown(Message::of(&error))),
         }
     }
 

@@ -499,7 +499,7 @@ impl NodePlugins for OneComponent {
 
     fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
         let is_known = ContentHash::of(&self.0) == hash;
-        let error = PluginError { kind: PluginErrorKind::NotAPlugin, reason: "it is no plugin".to_owned() };
+        let error = PluginError { kind: PluginErrorKind::NotAPlugin, reason: "it is no plugin".into() };
         Box::pin(ready(if is_known { Ok(()) } else { Err(error) }))
     }
 
@@ -549,7 +549,7 @@ async fn a_component_is_fetched_in_parts_and_shared_with_all_running_nodes() {
     assert_eq!(sharing.await.unwrap(), Ok(()));
     let refused = first.share_component(unknown).await.unwrap_err();
     let reason = format!("node {second}: it is no plugin");
-    assert_eq!(refused, PluginError { kind: PluginErrorKind::NotAPlugin, reason });
+    assert_eq!(refused, PluginError { kind: PluginErrorKind::NotAPlugin, reason: reason.into() });
 }
 
 /// The plugins of a node whose disk hangs.
@@ -612,7 +612,7 @@ async fn a_change_is_confirmed_by_all_running_brokers_with_replicas_or_the_error
     nodes[2].serve_plugins(&hanging);
     let failed = own.in_force(&[single.id, all.id]).await;
     let of =
-        |topic: TopicId| failed.iter().filter(|it| it.0 == topic).map(|it| it.1.reason.clone()).collect::<Vec<_>>();
+        |topic: TopicId| failed.iter().filter(|it| it.0 == topic).map(|it| it.1.reason.to_string()).collect::<Vec<_>>();
     let expected = [
         format!("node {}: no memory is left", second.node_id()),
         format!("node {} has not confirmed the change within 60 s", third.node_id()),

@@ -5,7 +5,7 @@
 use super::error::ProposeError;
 use super::handle::ClusterHandle;
 use millrace_metadata::{ApplyError, Command, MetadataVersion, Reservation};
-use millrace_model::{NodeId, lock};
+use millrace_model::{Message, NodeId, lock, own_words};
 use std::collections::BTreeMap;
 use thiserror::Error;
 
@@ -13,11 +13,12 @@ use thiserror::Error;
 pub(super) type Reservations = BTreeMap<String, Reservation>;
 
 /// A topic that must be created from its file.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "the topic {name} must come from its file, because a file of node {node} {}; run `millrace apply` with that file, or \
      remove the file from the node",
-    reason.description()
+    Message::from(reason.description())
 )]
 pub struct ReservedTopic {
     name: String,
@@ -28,7 +29,7 @@ pub struct ReservedTopic {
 
 impl From<ReservedTopic> for ProposeError {
     fn from(reserved: ReservedTopic) -> Self {
-        Self::Refused(ApplyError::Request { reason: reserved.to_string().into() })
+        Self::Refused(ApplyError::Request { reason: Message::of(&reserved) })
     }
 }
 

@@ -26,7 +26,7 @@ impl ProducerIdBlocks {
         self.next_or(async move {
             match cluster.propose(Command::AllocateProducerIds { count: BLOCK }).await? {
                 Response::ProducerIds(block) => Ok((block.first.get(), block.first.get() + i64::from(block.count))),
-                _ => Err(ProposeError::Unknown { reason: "the response has no producer ids".to_owned() }),
+                _ => Err(ProposeError::Unknown { reason: "the response has no producer ids".into() }),
             }
         })
         .await
@@ -45,7 +45,7 @@ impl ProducerIdBlocks {
                 *rest = allocate.await?;
                 Ok::<_, ProposeError>(rest)
             });
-            rest = refilled.await.map_err(|error| ProposeError::Stopped { reason: error.to_string() })??;
+            rest = refilled.await.map_err(|error| ProposeError::Stopped { reason: error.to_string().into() })??;
         }
         let id = rest.0;
         rest.0 += 1;

@@ -5,7 +5,7 @@ use crate::read::{LogChunk, times_of};
 use crate::task::longer;
 use crate::{QueueError, Queues, StateKey};
 use futures::future::BoxFuture;
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Message, Offset, Timestamp};
 use millrace_protocol::queues::QueueRequest;
 use std::time::Duration;
 use thiserror::Error;
@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep};
 pub enum CancelError {
     /// The job does not wait, or the queue has no room to remember the cancellation. Nothing has changed.
     #[error("{0}")]
-    Refused(String),
+    Refused(Message),
     /// The leader has not confirmed the cancellation. It may still take effect.
     #[error("{0}")]
-    Unconfirmed(String),
+    Unconfirmed(Message),
 }
 
 impl Queues {
@@ -31,17 +31,17 @@ impl Queues {
     pub fn cancel<'a>(&'a self, key: &'a StateKey, offset: Offset) -> BoxFuture<'a, Result<(), CancelError>> {
         Box::pin(async move {
             if offset < Offset::ZERO {
-                return Err(CancelError::Refused("an offset cannot be negative".to_owned()));
+                return Err(CancelError::Refused("an offset cannot be negative".into()));
             }
             let request = QueueRequest::default().with_cancel(offset.get());
             let forwarded = self.forward_to_leader(key, request).await;
-            let Some(response) = forwarded.map_err(|error| CancelError::Unconfirmed(error.to_string()))? else {
+            let Some(response) = forwarded.map_err(|error| CancelError::Unconfirmed(Message::of(&error)))? else {
                 return self.cancel_here(key, offset).await;
             };
             match response.error {
                 None => Ok(()),
-                Some(error) if response.is_refused => Err(CancelError::Refused(error.to_string())),
-                Some(error) => Err(CancelError::Unconfirmed(error.to_string())),
+                Some(error) if response.is_refused => Err(CancelError::Refused(Message::of(&error))),
+                Some(error) => Err(CancelError::Unconfirmed(Message::of(&error))),
             }
         })
     }
@@ -53,8 +53,8 @@ impl Queues {
     pub fn cancel_here<'a>(&'a self, key: &'a StateKey, offset: Offset) -> BoxFuture<'a, Result<(), CancelError>> {
         Box::pin(async move {
             self.cancel_job(key, offset).await.map_err(|error| match error {
-                QueueError::Invalid(_) | QueueError::Full => CancelError::Refused(error.to_string()),
-                _ => CancelError::Unconfirmed(error.to_string()),
+                QueueError::Invalid(_) | QueueError::Full => CancelError::Refused(Message::of(&error)),
+                _ => CancelError::Unconfirmed(Message::of(&error)),
             })
         })
     }

@@ -1,10 +1,11 @@
 //! Why a request to a queue has failed.
 
-use millrace_model::NodeId;
+use millrace_model::{NodeId, own_words};
 use millrace_peer::PeerError;
 use thiserror::Error;
 
 /// Why a request to a queue has failed. Request handlers convert it to an error code.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum QueueError {
     /// No topic has this id.
@@ -63,6 +64,7 @@ pub enum QueueError {
 }
 
 /// Why the leader of a queue has not carried out the request of an administrator.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum LeaderError {

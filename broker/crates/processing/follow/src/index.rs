@@ -22,7 +22,7 @@ pub use source::IndexKind;
 use crate::{FollowError, StateFiles};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use millrace_model::{TopicId, lock};
+use millrace_model::{Message, TopicId, lock, message, own_words};
 use millrace_plugins::Plugins;
 use millrace_shares::Tenant;
 use millrace_topic_io::{TopicError, TopicIo};
@@ -44,6 +44,7 @@ const QUEUE: usize = 256;
 const MAX_INDEXES: usize = 256;
 
 /// Why an index has no answer now. A later request may get one.
+#[own_words]
 #[derive(Clone, Debug, Error)]
 pub enum IndexError {
     /// The index is being built, or it is catching up.
@@ -56,24 +57,24 @@ pub enum IndexError {
     },
     /// A leader, the schema registry or the file of the index has failed.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
     /// Records are lost, or their object in the bucket is missing or damaged. This lasts until an operator acts.
     #[error("{0}")]
-    Damaged(String),
+    Damaged(Message),
     /// A key has two records without an order. This lasts until it gets another one.
     #[error("{0}")]
-    UnknownRow(String),
+    UnknownRow(Message),
 }
 
 impl From<FollowError> for IndexError {
     fn from(error: FollowError) -> Self {
-        Self::Unavailable(error.to_string())
+        Self::Unavailable(Message::of(&error))
     }
 }
 
 impl From<TopicError> for IndexError {
     fn from(error: TopicError) -> Self {
-        if error.is_permanent() { Self::Damaged(error.to_string()) } else { Self::Unavailable(error.to_string()) }
+        if error.is_permanent() { Self::Damaged(Message::of(&error)) } else { Self::Unavailable(Message::of(&error)) }
     }
 }
 
@@ -156,7 +157,7 @@ impl Indexes {
         running.retain(|_, index| !index.requests.is_closed());
         if !running.contains_key(&id) && running.len() >= MAX_INDEXES {
             let Some(oldest) = displaced(&running, &tenant) else {
-                return Err(IndexError::Unavailable(format!(
+                return Err(IndexError::Unavailable(message!(
                     "this node keeps {MAX_INDEXES} indexes, and is building them all"
                 )));
             };

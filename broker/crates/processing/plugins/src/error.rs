@@ -3,6 +3,7 @@
 use super::ComponentError;
 use millrace_cluster::{PluginError, PluginErrorKind};
 use millrace_metadata::PluginReference;
+use millrace_model::Message;
 use millrace_plugin_host::AttachError;
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::Fault;
@@ -73,7 +74,7 @@ impl From<ComponentError> for PluginError {
         } else {
             PluginErrorKind::Failed
         };
-        Self { kind, reason: error.to_string() }
+        Self { kind, reason: Message::of(&error) }
     }
 }
 
@@ -85,7 +86,7 @@ impl From<ComponentError> for Failure {
 
 impl From<AttachmentError> for PluginError {
     fn from(error: AttachmentError) -> Self {
-        let reason = error.to_string();
+        let reason = Message::of(&error);
         match error.cause {
             AttachmentFault::Component(cause) => Self { reason, ..cause.into() },
             _ => Self::failed(reason),

@@ -20,7 +20,7 @@ use millrace_cluster::PluginError;
 use millrace_metadata::{Attachment, Limits, Stage, Topic};
 use millrace_metrics::Metrics;
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, lock, rewrite};
+use millrace_model::{Batch, lock, message, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{CancelToken, Lane, Stores};
 use millrace_plugin_types::{ForeignJson, PluginTotals, ShadowReport};
@@ -99,7 +99,7 @@ impl Plugins {
         Box::pin(async move {
             let stage = lock(&self.0.stages).get(&topic.id).and_then(Weak::upgrade);
             let Some(stage) = stage.filter(|_| topic.view_of.is_none()) else { return Ok(ShadowReport::default()) };
-            let busy = || PluginError::failed(format!("{AT_ONCE} shadows run already; try again later"));
+            let busy = || PluginError::failed(message!("{AT_ONCE} shadows run already; try again later"));
             let _permit = self.0.shadows.try_take(1).ok_or_else(busy)?;
             let shadow = Arc::new(Shadow {
                 plugins: Arc::clone(&self.0),

@@ -74,7 +74,7 @@ impl From<&Right> for Message {
 
 impl fmt::Display for Right {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Message::from(self))
+        write!(f, "{}", Message::from(self))
     }
 }
 

@@ -4,7 +4,7 @@
 
 use crate::recent;
 use crate::targets::{expand, log_filter};
-use millrace_model::{Clock, IntoOrdered as _, SystemClock, lock};
+use millrace_model::{Clock, IntoOrdered as _, SystemClock, lock, own_words};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use tracing_subscriber::EnvFilter;
@@ -70,6 +70,7 @@ impl Logger {
 }
 
 /// Why a level cannot be read or changed.
+#[own_words]
 #[derive(Debug, thiserror::Error)]
 pub enum LevelError {
     /// [`LogLevels::install`] was not called.

@@ -3,6 +3,7 @@
 use crate::document::{Located, Section};
 use crate::oci::{self, OciReference};
 use millrace_metadata::PluginReference;
+use millrace_model::own_words;
 use millrace_plugin_types::MAX_COMPONENT;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -115,6 +116,7 @@ fn registered(text: &str) -> Result<Component, PluginNameError> {
 }
 
 /// What is wrong with the name or the version of a plugin.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum PluginNameError {

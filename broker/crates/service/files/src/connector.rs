@@ -22,7 +22,7 @@ use crate::owner::NamedOwner;
 use crate::source_file::SourceFile;
 use millrace_config::{FileLocation, Problem, Problems};
 use millrace_connector_config::{CLASS, check_connector_name};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use millrace_plugin_types::FieldProblem;
 use std::collections::BTreeMap;
 
@@ -72,11 +72,11 @@ pub fn parse_connectors(files: &[SourceFile]) -> Result<Vec<ConnectorFile>, Prob
 
 impl ConnectorFile {
     /// Returns a problem at the place of a setting, or at the table that lacks it.
-    pub fn problem(&self, key: &str, reason: &str) -> Problem {
+    pub fn problem(&self, key: &str, reason: impl std::fmt::Display) -> Problem {
         match self.place_of(key) {
             Some(place) => place.problem(reason),
             None if key.is_empty() => self.config.problem(reason),
-            None => self.config.problem(format!("{key}: {reason}")),
+            None => self.config.problem(message!("{key}: {reason}")),
         }
     }
 

@@ -167,12 +167,12 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     /// Adds a problem with the place of the key.
-    pub fn complain(&self, key: &str, reason: impl ToString) {
+    pub fn complain(&self, key: &str, reason: impl std::fmt::Display) {
         self.document.add(self.place_of(key).problem(reason));
     }
 
     /// Adds a problem with the place of the table.
-    pub fn complain_of_table(&self, reason: impl ToString) {
+    pub fn complain_of_table(&self, reason: impl std::fmt::Display) {
         self.document.add(self.place().problem(reason));
     }
 
@@ -197,7 +197,7 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     /// Adds a problem if the key does not exist.
-    pub fn require(&self, key: &'static str, reason: impl ToString) {
+    pub fn require(&self, key: &'static str, reason: impl std::fmt::Display) {
         if !self.has(key) {
             self.complain(key, reason);
         }

@@ -268,7 +268,7 @@ impl Raw {
                 "{TIERED_STORAGE} needs a bucket: add the table [bucket], or set MILLRACE_BUCKET_URL and \
                  MILLRACE_BUCKET_KEY; the segments in Kafka's remote storage are not taken over"
             );
-            complain(KeyError::Conflict { name: TIERED_STORAGE.to_owned(), reason });
+            complain(KeyError::Conflict { name: TIERED_STORAGE.to_owned(), reason: reason.into() });
         }
         let settings = BrokerSettings::resolve(&keys).map_err(&mut complain).ok()?;
         let ports =

@@ -64,7 +64,10 @@ impl Paths {
     }
 }
 
-fn problem<E: ToString>(path: &Located<PathBuf>, check: impl FnOnce(&Path) -> Result<(), E>) -> Option<Problem> {
+fn problem<E: std::fmt::Display>(
+    path: &Located<PathBuf>,
+    check: impl FnOnce(&Path) -> Result<(), E>,
+) -> Option<Problem> {
     check(&path.value).err().map(|reason| path.place.problem(reason))
 }
 

@@ -26,7 +26,7 @@ impl SqlText {
     }
 
     /// Returns a problem at the place in the file of a line and a column of the text, both counted from 1.
-    pub fn problem_at(&self, line: usize, column: usize, reason: impl ToString) -> Problem {
+    pub fn problem_at(&self, line: usize, column: usize, reason: impl std::fmt::Display) -> Problem {
         let (chars, end) = decode(&self.literal, (self.place.line, self.column));
         let mut in_text = positions(chars.iter().map(|(char, _)| *char), (1, 1));
         let found = in_text.position(|(_, at)| at >= (line, column)).and_then(|index| chars.get(index));

@@ -9,7 +9,7 @@ use millrace_control::PluginStore;
 use millrace_follow::TaskStarts;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{Offload, TopicId, join_all, lock};
+use millrace_model::{Offload, TopicId, join_all, lock, message};
 use millrace_partition::Partitions;
 use millrace_plugin_host::Need;
 use millrace_plugin_types::{RefusalInfo, ShadowReport};
@@ -232,7 +232,7 @@ impl NodePlugins for SharedPlugins {
     ) -> BoxFuture<'_, Result<ShadowReport, PluginError>> {
         async move {
             let topic = self.cluster.image().topic_by_id(topic).cloned();
-            let topic = topic.ok_or_else(|| PluginError::failed("it does not know the topic"))?;
+            let topic = topic.ok_or_else(|| PluginError::failed(message!("it does not know the topic")))?;
             self.plugins.shadow(&topic, &attachments, time).await
         }
         .boxed()

@@ -70,6 +70,7 @@ pub use tls::{COMMON_NAME, Store, TlsSettings};
 pub use topic::is_local_key;
 pub use value::{Value, list_items, parse};
 
+use millrace_model::{Message, own_words};
 use std::collections::BTreeMap;
 use thiserror::Error;
 
@@ -77,6 +78,7 @@ use thiserror::Error;
 const MAX_VALUE: usize = 32_767;
 
 /// An invalid config. The messages are Kafka's, because tools and tests compare them.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum KeyError {
     /// No topic config has this name.
@@ -105,7 +107,7 @@ pub enum KeyError {
         /// The value as Kafka prints it: parsed, if it could be parsed.
         value: String,
         /// The rule that the value breaks.
-        reason: String,
+        reason: Message,
     },
     /// Configs were sent with null as their value.
     #[error("Null value not supported for topic configs: {names}")]
@@ -135,7 +137,7 @@ pub enum KeyError {
         /// The key that the message names first.
         name: String,
         /// The contradiction.
-        reason: String,
+        reason: Message,
     },
 }
 
@@ -155,8 +157,9 @@ impl KeyError {
     }
 }
 
+/// The reason must quote only the configs that are checked.
 pub(crate) fn conflict(key: &str, reason: impl Into<String>) -> KeyError {
-    KeyError::Conflict { name: key.to_owned(), reason: reason.into() }
+    KeyError::Conflict { name: key.to_owned(), reason: Message::own(reason.into()) }
 }
 
 /// Like [`conflict`], with a message that begins with the key.
@@ -165,7 +168,7 @@ fn conflict_of(key: &str, predicate: &str) -> KeyError {
 }
 
 fn invalid(key: &str, value: impl ToString, reason: impl Into<String>) -> KeyError {
-    KeyError::Invalid { name: key.to_owned(), value: value.to_string(), reason: reason.into() }
+    KeyError::Invalid { name: key.to_owned(), value: value.to_string(), reason: Message::own(reason.into()) }
 }
 
 /// The type of a key's value, with the numbers that DescribeConfigs gives the types.

@@ -7,6 +7,7 @@ use super::keys::{BrokerKeys, Values};
 use super::settings::TopicValues;
 use super::{KeyError, conflict, invalid};
 use millrace_metadata::{Image, NO_BUCKET, ONLY_DELETE_POLICY, REMOTE_STORAGE};
+use millrace_model::Message;
 use std::collections::BTreeMap;
 
 /// The broker config that turns tiered storage on in Kafka. Here a bucket does, unless it is set to false.
@@ -89,7 +90,8 @@ pub fn validate_tiering(
     configs: &BTreeMap<String, String>,
     broker: &BrokerKeys,
 ) -> Result<(), KeyError> {
-    image.check_tiering(topic, configs).map_err(|error| conflict(REMOTE_STORAGE, error.to_string()))?;
+    let checked = image.check_tiering(topic, configs);
+    checked.map_err(|error| KeyError::Conflict { name: REMOTE_STORAGE.to_owned(), reason: Message::of(&error) })?;
     let values = TopicValues { configs, broker };
     if !values.flag(REMOTE_STORAGE)? {
         return Ok(());

@@ -1,6 +1,7 @@
 //! The validation of a new ACL, for requests, files and commands, and the numbers that its parts have in Kafka's protocol.
 
 use super::{Acl, Operation, Pattern, Permission, ResourceType};
+use millrace_model::own_words;
 use std::net::IpAddr;
 use thiserror::Error;
 
@@ -8,6 +9,7 @@ use thiserror::Error;
 const LONGEST: usize = 1024;
 
 /// Why an ACL cannot be stored. The messages are Kafka's where it has the same check.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidAcl {
     /// It concerns the cluster under another name.

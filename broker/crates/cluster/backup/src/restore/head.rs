@@ -5,6 +5,7 @@ use crate::listing::{Listing, list_points};
 use futures::future::BoxFuture;
 use millrace_bucket::{BucketError, Head, PointOrigin, PointRef, StoreError, Version, keys, section};
 use millrace_config::units::timestamp_text;
+use millrace_model::message;
 use std::collections::BTreeMap;
 
 /// The owner and the restore points of a bucket.
@@ -88,9 +89,9 @@ impl Backup {
         let listing = list_points(&self.bucket, 0).await?;
         let Some(newest) = listing.points.last() else {
             return Err(RestoreError::NotFound(match (listing.unusable.last(), damage) {
-                (Some((_, reason)), _) => format!("{cause}, and no restore point can be used without it: {reason}"),
-                (None, Some(_)) => format!("{cause}, and the bucket has no restore point"),
-                (None, None) => format!(
+                (Some((_, reason)), _) => message!("{cause}, and no restore point can be used without it: {reason}"),
+                (None, Some(_)) => message!("{cause}, and the bucket has no restore point"),
+                (None, None) => message!(
                     "{url} has no restore point and no object `head`: no cluster has used it, its volume is not mounted, \
                      or its objects are lost"
                 ),

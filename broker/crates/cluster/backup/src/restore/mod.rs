@@ -44,7 +44,7 @@ use millrace_bucket::{Bucket, BucketError, FormatError, Head, Point, PointRef, S
 use millrace_cluster::decode_image;
 use millrace_config::units::timestamp_text;
 use millrace_metadata::Image;
-use millrace_model::{ContentHash, Offset, Timestamp};
+use millrace_model::{ContentHash, Message, Offset, Timestamp, message, own_words};
 use millrace_storage::StorageError;
 use source::Source;
 use thiserror::Error;
@@ -53,6 +53,7 @@ use thiserror::Error;
 const AT_ONCE: usize = 64;
 
 /// Why a restore point was not read or restored.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum RestoreError {
     /// An object is missing or damaged, or the store has failed.
@@ -60,7 +61,7 @@ pub enum RestoreError {
     Bucket(#[from] BucketError),
     /// The bucket has no such restore point or topic.
     #[error("{0}")]
-    NotFound(String),
+    NotFound(Message),
     /// The key of the node does not decrypt the bucket.
     #[error("the key in [bucket] is not the one with which {0} was written")]
     WrongKey(String),
@@ -133,7 +134,9 @@ impl PointChoice {
                 format!(" at or before {}", timestamp_text(time.get())),
             ),
         };
-        found.cloned().ok_or_else(|| RestoreError::NotFound(format!("{url} has no restore point{wanted}")))
+        found
+            .cloned()
+            .ok_or_else(|| RestoreError::NotFound(message!("{url} has no restore point{}", Message::own(wanted))))
     }
 }
 

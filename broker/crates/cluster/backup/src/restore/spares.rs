@@ -7,7 +7,7 @@ use super::salvage::Place;
 use super::{AT_ONCE, Backup, RestoreError, Source, in_order, unless_outage};
 use futures::StreamExt;
 use millrace_bucket::{Extent, PackRef, Point, PointRef, StreamId, keys};
-use millrace_model::{LeaderEpoch, Offset, TopicPartition, duration_of};
+use millrace_model::{LeaderEpoch, Offset, TopicPartition, duration_of, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,7 @@ impl Backup {
         }
         let head = self.head().await?;
         if !head.points.iter().any(|it| it.number == chosen.number) {
-            return Err(RestoreError::NotFound(format!(
+            return Err(RestoreError::NotFound(message!(
                 "restore point {} has expired while it was read",
                 chosen.number
             )));

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use millrace_bucket::{BucketError, Part, Point, PointRef};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::Image;
-use millrace_model::{Batch, Offset};
+use millrace_model::{Batch, Offset, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Backup {
             }
             let number = reference.number;
             if !check.faults.is_empty() && !self.head().await?.points.iter().any(|it| it.number == number) {
-                return Err(RestoreError::NotFound(format!("restore point {number} has expired during its check")));
+                return Err(RestoreError::NotFound(message!("restore point {number} has expired during its check")));
             }
             check.faults.extend(found.fault);
             Ok(Verification { point: reference, partitions, bytes: check.bytes, faults: check.faults, doubts })

@@ -14,7 +14,7 @@ use futures::future::{try_join, try_join_all};
 use millrace_client::{
     ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, OffsetSpec, PartitionRef,
 };
-use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, lock};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, Sentence, Timestamp, lock, message};
 use millrace_plugins::KeyedStore;
 use millrace_topic_io::chunk::{self, Chunk};
 use millrace_topic_io::{TopicError, TopicIo, hidden};
@@ -327,8 +327,8 @@ impl IndexCopy {
     }
 }
 
-fn failed(reason: &str) -> Interruption {
-    Interruption::Failed(IndexError::Unavailable(reason.to_owned()))
+fn failed(reason: impl Sentence) -> Interruption {
+    Interruption::Failed(IndexError::Unavailable(reason.into()))
 }
 
 /// Fetches from the leader that `source` names, so that its epoch belongs to the batches.
@@ -377,7 +377,7 @@ async fn accept(
         Err(error) if error.is_of_object() => Err(error.into()),
         // A leader that does not know the epoch at all answers with an error.
         Err(error) if asks_for_epoch && !error.is_of_failover() => Err(Interruption::Outdated),
-        Err(error) if source.is_view() && !error.is_of_failover() => Err(failed(&format!(
+        Err(error) if source.is_view() && !error.is_of_failover() => Err(failed(message!(
             "{error}; a plugin of the view may have halted at a record, which its refusals would show"
         ))),
         Err(error) => Err(error.into()),

@@ -15,7 +15,7 @@ use crate::FollowError;
 use crate::changelog::expiry_of;
 use json_scan::key::without_spaces;
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Offset, PartitionId, Timestamp};
+use millrace_model::{Message, Offset, PartitionId, Timestamp, message};
 use millrace_plugins::{KeyedStore, StoredValue};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -233,7 +233,11 @@ impl Selection<'_> {
             Some(_) => versions.rows().next(),
             None => versions.current_by(&have_same_value).map_err(|tie| {
                 let key = String::from_utf8_lossy(key);
-                IndexError::UnknownRow(format!("for {:.200}, {tie}, or name a `partition`", format!("{key:?}")))
+                IndexError::UnknownRow(message!(
+                    "for {:.200}, {tie}, or name a `partition`",
+                    format!("{key:?}"),
+                    tie = Message::own(tie.to_string())
+                ))
             })?,
         };
         let Some((row, of)) = row.and_then(|row| Some((row, self.partition(&row)?))) else { return Ok(None) };

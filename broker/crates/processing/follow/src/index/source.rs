@@ -10,7 +10,7 @@ use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{Relation, Topic};
 use millrace_model::record::RecordView;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
-use millrace_model::{PartitionId, TopicId};
+use millrace_model::{PartitionId, TopicId, message};
 use millrace_schema::{Lookups, Part};
 use millrace_topic_io::chunk::Chunk;
 use millrace_topic_io::{TopicError, TopicIo, hidden};
@@ -111,7 +111,7 @@ fn with_hash(key: &[u8], value: &[u8]) -> Vec<u8> {
 }
 
 fn undecodable(reason: &dyn std::fmt::Display) -> IndexError {
-    IndexError::Unavailable(format!("its keys cannot be decoded: {reason}"))
+    IndexError::Unavailable(message!("its keys cannot be decoded: {reason}"))
 }
 
 /// The changes that some records make, and the offset and the stream time in their last checkpoint.

@@ -39,7 +39,7 @@ pub(super) async fn delete(
     // A task opens the topics again even if the client has gone.
     let steps = save_and_delete(context.cluster.clone(), points, to_save, delete, limit);
     let outcome = tokio::spawn(steps).await;
-    outcome.unwrap_or_else(|_| Err(ProposeError::Stopped { reason: "the node shuts down".to_owned() }))
+    outcome.unwrap_or_else(|_| Err(ProposeError::Stopped { reason: "the node shuts down".into() }))
 }
 
 async fn save_and_delete(

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use millrace_bucket::{BucketError, Head, Point, PointRef};
 use millrace_config::units::timestamp_text;
 use millrace_metadata::{CONSUMER_OFFSETS, Image, SHARE_GROUP_STATE, TRANSACTION_STATE, Topic};
-use millrace_model::{Timestamp, TopicId};
+use millrace_model::{Message, Timestamp, TopicId, message};
 use std::sync::Arc;
 
 /// The restore points that are searched at the same time.
@@ -19,7 +19,7 @@ pub struct StoredTopic {
     /// The topic as it was then.
     pub topic: Arc<Topic>,
     /// The reasons why it may not be all that was asked for.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
 }
 
 /// A deleted topic in the last restore point that has it.
@@ -94,18 +94,18 @@ impl Backup {
                 (None, [only]) => self.load_last(&head, only, name, &search).await?,
                 (None, several) => return Ok(FoundTopic::Several(several.to_vec())),
             };
-            stored.warnings.extend(fault);
+            stored.warnings.extend(fault.into_iter().map(Message::from));
             for candidate in &search.candidates {
                 let TopicCandidate { id, point, records, .. } = *candidate;
                 let time = timestamp_text(candidate.time.get());
                 if id != stored.topic.id {
-                    stored.warnings.push(format!(
+                    stored.warnings.push(message!(
                         "another deleted topic had the name {name}, with {records} records in point {point} of {time}"
                     ));
                 } else if point == stored.loaded.reference.number
                     && !(stored.loaded.image.is_closed(id) && current.was_saved(id))
                 {
-                    stored.warnings.push(format!(
+                    stored.warnings.push(message!(
                         "the last records may be lost: any that were written after {time} could not be uploaded before \
                          the deletion"
                     ));
@@ -160,7 +160,7 @@ impl Backup {
         let mut passed_over = Vec::new();
         for (number, error) in &search.unreadable {
             if *number > candidate.point {
-                passed_over.push(format!("point {number} may have later records, but cannot be read: {error}"));
+                passed_over.push(message!("point {number} may have later records, but cannot be read: {error}"));
             }
         }
         let mut number = candidate.point;
@@ -172,7 +172,7 @@ impl Backup {
                     return Ok(stored);
                 }
                 (Err(error), Some(next)) if !error.is_outage() => {
-                    passed_over.push(format!("point {number} may have later records, but cannot be read: {error}"));
+                    passed_over.push(message!("point {number} may have later records, but cannot be read: {error}"));
                     number = *next;
                 }
                 (Err(error), _) => return Err(error),
@@ -184,7 +184,7 @@ impl Backup {
         let loaded = self.load_intact(head, choice).await?;
         let Some(topic) = loaded.image.topic(name).filter(|topic| topic.view_of.is_none()).cloned() else {
             let number = loaded.reference.number;
-            let reason = format!("restore point {number} has no topic {name:.250} with records of its own");
+            let reason = message!("restore point {number} has no topic {name:.250} with records of its own");
             return Err(RestoreError::NotFound(reason));
         };
         let warnings = shortcomings(&loaded, &topic);
@@ -193,10 +193,10 @@ impl Backup {
 }
 
 /// Returns what a restore point is known to lack of a topic.
-fn shortcomings(loaded: &LoadedPoint, topic: &Topic) -> Vec<String> {
-    let mut warnings = loaded.detours.clone();
+fn shortcomings(loaded: &LoadedPoint, topic: &Topic) -> Vec<Message> {
+    let mut warnings = Vec::from_iter(loaded.detours.iter().cloned().map(Message::from));
     if topic.numbered().any(|(index, _)| !loaded.image.is_backed_up(topic.at(index))) {
-        warnings.push("it was left out of the backup, so it comes back without its records".to_owned());
+        warnings.push("it was left out of the backup, so it comes back without its records".into());
     }
     for stale in &loaded.point.stale {
         let name = loaded.image.topic_by_id(stale.at.topic).map(|it| it.name.as_str());
@@ -207,7 +207,12 @@ fn shortcomings(loaded: &LoadedPoint, topic: &Topic) -> Vec<String> {
             _ => continue,
         };
         let since = stale.last_time.map(|time| format!(" since {}", timestamp_text(time.get()))).unwrap_or_default();
-        warnings.push(format!("{} has taken part in no restore point{since}, so {consequence}", stale.name));
+        warnings.push(message!(
+            "{} has taken part in no restore point{since}, so {consequence}",
+            stale.name,
+            since = Message::own(since),
+            consequence = Message::from(consequence)
+        ));
     }
     warnings
 }
@@ -215,12 +220,12 @@ fn shortcomings(loaded: &LoadedPoint, topic: &Topic) -> Vec<String> {
 fn not_found(name: &str, current: &Image, search: &Search) -> RestoreError {
     let reason = match current.topic(name) {
         Some(topic) if topic.view_of.is_none() => {
-            format!("{name} was not deleted; to restore an earlier state, choose a restore point and another name")
+            message!("{name} was not deleted; to restore an earlier state, choose a restore point and another name")
         }
-        _ => format!("no restore point has a deleted topic {name:.250} with records of its own"),
+        _ => message!("no restore point has a deleted topic {name:.250} with records of its own"),
     };
     RestoreError::NotFound(match search.unreadable.first() {
-        Some((number, error)) => format!("{reason}; point {number} cannot be read: {error}"),
+        Some((number, error)) => message!("{reason}; point {number} cannot be read: {error}"),
         None => reason,
     })
 }
