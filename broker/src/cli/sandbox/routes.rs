@@ -67,5 +67,5 @@ fn body<T: DeserializeOwned>(request: &ControlRequest) -> Result<T, ErrorAnswer>
 }
 
 pub(super) fn invalid(error: impl Into<String>) -> ErrorAnswer {
-    ErrorAnswer::new(ErrorKind::InvalidRequest, error)
+    ErrorAnswer::new(ErrorKind::InvalidRequest, Into::<String>::into(error))
 }

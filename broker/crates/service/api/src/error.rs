@@ -56,7 +56,7 @@ pub struct ErrorAnswer {
     /// The kind, for programs.
     pub kind: ErrorKind,
     /// The message, for people.
-    pub error: String,
+    pub error: Message,
     /// The current controller, if this node is not the controller and knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub controller: Option<i32>,
@@ -69,22 +69,11 @@ pub struct ErrorAnswer {
     /// `where`, if the condition of a search is at fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parameter: Option<Box<str>>,
-    /// The error with its operands, from which the HTTP port renders it for its caller.
-    #[serde(skip)]
-    pub message: Option<Box<Message>>,
 }
 
 impl ErrorAnswer {
     /// Creates an error without a controller and without problems.
-    pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
-        Self {
-            kind,
-            error: error.into(),
-            controller: None,
-            problems: Vec::new(),
-            progress: None,
-            parameter: None,
-            message: None,
-        }
+    pub fn new(kind: ErrorKind, error: impl Into<Message>) -> Self {
+        Self { kind, error: error.into(), controller: None, problems: Vec::new(), progress: None, parameter: None }
     }
 }

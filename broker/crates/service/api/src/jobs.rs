@@ -1,6 +1,7 @@
 //! The jobs of queues, for workers that use the HTTP port.
 
 use crate::{ErrorKind, PayloadDecoder, RecordInfo};
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +79,7 @@ pub struct ReceiptsAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReceiptsFailure {
     /// The message, for people.
-    pub error: String,
+    pub error: Message,
     /// The kind, for programs.
     pub kind: ErrorKind,
     /// The receipts that have failed. All others have taken effect. Without this field, none has.

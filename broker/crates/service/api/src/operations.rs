@@ -2,6 +2,7 @@
 
 use crate::{ErrorKind, IngestAnswer};
 use millrace_metadata::{FollowAction, StartAt};
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +53,7 @@ pub struct PromoteAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IngestFailure {
     /// The message, for people. It says what is stored.
-    pub error: String,
+    pub error: Message,
     /// The kind, for programs.
     pub kind: ErrorKind,
     /// The line at which to continue, if earlier ones are stored.

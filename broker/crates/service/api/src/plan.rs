@@ -111,7 +111,7 @@ pub struct PlanAnswer {
     pub starts: Vec<StartInfo>,
     /// Consequences that the differences do not show.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
     /// The records that readers and connectors would repeat or skip. Only a plan, a preview and a change of configs have them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub impacts: Vec<Impact>,
@@ -127,9 +127,6 @@ pub struct PlanAnswer {
     /// Identifies the change that a plan or a dry run shows, for `expect` in the request that makes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The warnings and the texts of impacts that name dependents, from which the HTTP port renders them for its caller.
-    #[serde(skip)]
-    pub messages: Vec<Message>,
 }
 
 /// Something that a change destroys or exposes.
@@ -144,7 +141,7 @@ pub struct Hazard {
     /// The most records that it affects at once, if they can be counted.
     pub count: Option<u64>,
     /// What happens, as a sentence that has the count.
-    pub text: String,
+    pub text: Message,
 }
 
 /// What a [`Hazard`] puts at stake.
@@ -270,7 +267,7 @@ impl Action {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Impact {
     /// The group, the queue, the plugin or the connector.
-    pub subject: String,
+    pub subject: Message,
     /// The number of records that it would process a second time, if that is known.
     pub repeated: Option<u64>,
     /// The number of stored records that it would not process, if that is known.
@@ -278,7 +275,7 @@ pub struct Impact {
     /// False if the numbers are upper bounds.
     pub exact: bool,
     /// Why, and how to avoid it.
-    pub reason: String,
+    pub reason: Message,
     /// True for a view, a query or a plugin that the change stops. Nothing is counted, and the reason names the subject.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stops: bool,

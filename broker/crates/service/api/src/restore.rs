@@ -1,5 +1,6 @@
 //! Restores of deleted topics from the bucket.
 
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +47,7 @@ pub struct RestoreTopicAnswer {
     /// Whether the topic exists. Until then, the same request to the same node returns the progress.
     pub done: bool,
     /// What the new topic lacks.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
     /// The consumer groups that get their offsets back. It is empty while the copy runs, like `queues` and `lost`.
     #[serde(default)]
     pub groups: Vec<String>,

@@ -2,6 +2,7 @@
 
 use crate::{TopicInfo, UnansweredBroker};
 use millrace_metadata::InternalTopic;
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -307,5 +308,5 @@ pub struct TrimAnswer {
     /// False after a dry run.
     pub applied: bool,
     /// The groups that have not read all of these records.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
 }

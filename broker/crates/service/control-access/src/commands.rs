@@ -15,7 +15,7 @@ use millrace_metadata::security::{
     Acl, AclFilter, Permission, Quota, QuotaEntity, QuotaName, Security, SecurityChange, Subject,
 };
 use millrace_metadata::{ApplyError, Command, Image, MetadataVersion};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a change is planned while other requests change the same, at most.
@@ -59,7 +59,7 @@ impl AccessService {
             // The command holds only for this state of the security metadata, so no other change can come between.
             check_revision(request, expected, image.security())?;
             let mut plan = self.review(caller, &image, changes(request, &image)?)?;
-            plan.warnings.extend(warnings(request, &image, &plan));
+            plan.warnings.extend(warnings(request, &image, &plan).into_iter().map(Message::own));
             match self.metadata.propose(Command::All(plan.commands.clone())).await {
                 Err(ProposeError::Refused(ApplyError::Request { .. })) if attempts.next().is_some() => {}
                 proposed => break proposed.map(|()| plan)?,
@@ -96,7 +96,7 @@ fn check_revision(request: &AccessRequest, expected: &ExpectQuery, security: &Se
             return Err(invalid("an ACL has no revision; leave out the parameter expect"));
         }
     };
-    require_revision(expected, &present.unwrap_or_default(), &format!("the {subject}"))
+    require_revision(expected, &present.unwrap_or_default(), &Message::own(format!("the {subject}")))
 }
 
 fn changes(request: &AccessRequest, image: &Image) -> Changes {

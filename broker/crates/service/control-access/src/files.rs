@@ -16,7 +16,7 @@ use millrace_files::access::{AccessFile, Password, parse_access};
 use millrace_files::topic::SourceFile;
 use millrace_metadata::security::{Acl, AclFilter, ScramMechanism, Security, SecurityChange, Subject};
 use millrace_metadata::{FileSubject, Image};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl AccessService {
         plan: &'a mut Plan,
     ) -> BoxFuture<'a, Result<(), ControlError>> {
         Box::pin(async move {
-            let (files, security) = (parse_access(files)?, image.security());
+            let (files, security) = (parse_access(files).map_err(Problems::of_request)?, image.security());
             files.iter().try_for_each(|file| self.authorize_comparison(caller, file))?;
             if self.guard.may(caller, Operation::Describe, Resource::CLUSTER) {
                 let named = files.iter().map(|file| &file.subject.value).into_set();
@@ -49,8 +49,7 @@ impl AccessService {
             let (mut changes, mut problems) = (Vec::new(), Vec::new());
             for file in &files {
                 let Located { value: subject, place } = &file.subject;
-                problems
-                    .extend(file.acls.iter().find_map(|acl| acl.check().err()).map(|it| place.problem(it.to_string())));
+                problems.extend(file.acls.iter().find_map(|acl| acl.check().err()).map(|it| place.problem(it)));
                 let present = subject.principal().and_then(|principal| acls.remove(&principal)).unwrap_or_default();
                 changes.extend(of_file(file, &present, image, &mut plan.kept));
                 if let (Subject::User(name), Some(password)) = (subject, &file.password) {
@@ -95,7 +94,7 @@ impl AccessService {
         password: &Located<Password>,
         stored: Arc<Credentials>,
     ) -> Result<Credentials, Problem> {
-        let problem = |reason: String| password.place.problem(reason);
+        let problem = |reason: Message| password.place.problem(reason);
         let reference = match &password.value {
             Password::Credentials(ready) => return Ok(ready.clone()),
             Password::Reference(reference) => reference,
@@ -104,12 +103,12 @@ impl AccessService {
             .connectors
             .as_ref()
             .zip(self.io.as_ref())
-            .ok_or_else(|| problem("this node reads no secrets".to_owned()))?;
-        let secret = connectors.read_secret(reference).await.map_err(|error| problem(error.to_string()))?;
+            .ok_or_else(|| problem("this node reads no secrets".into()))?;
+        let secret = connectors.read_secret(reference).await.map_err(|error| problem(Message::of(&error)))?;
         // A file has been decoded, but a variable that was filled from one still has its byte order mark.
         let secret = text_lines::text_without_mark(&secret).to_owned();
         if secret.is_empty() || secret.contains(['\n', '\r']) {
-            return Err(problem(format!("{reference} is empty or has several lines")));
+            return Err(problem(message!("{reference} is empty or has several lines")));
         }
         let salts = ScramMechanism::ALL.map(|mechanism| (mechanism, scram::random_text(&*self.random)));
         let derive = move |(mechanism, salt): (ScramMechanism, String)| {
@@ -117,7 +116,7 @@ impl AccessService {
             let new = || scram::credential(mechanism, secret.as_bytes(), salt.as_bytes(), scram::DEFAULT_ITERATIONS);
             (mechanism, kept.cloned().unwrap_or_else(new))
         };
-        io.compute(move || salts.map(derive).into()).await.map_err(|error| problem(error.to_string()))
+        io.compute(move || salts.map(derive).into()).await.map_err(|error| problem(Message::of(&error)))
     }
 }
 

@@ -29,7 +29,7 @@ use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, Nod
 use millrace_control_plan::Plan;
 use millrace_metadata::security::{Security, SecurityChange, Subject};
 use millrace_metadata::{Command, Image};
-use millrace_model::{IntoOrdered as _, NodeId, Random};
+use millrace_model::{IntoOrdered as _, Message, NodeId, Random};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,7 +77,8 @@ impl AccessService {
         let (after, tried) = image.apply(image.index(), &Command::All(commands.clone()));
         tried.map_err(|error| refusal(ErrorKind::Conflict, error))?;
         let differences = differences::between(image.security(), after.security());
-        Ok(Plan { differences, commands, warnings: self.warnings(caller, image, &after), ..Plan::default() })
+        let warnings = self.warnings(caller, image, &after).into_iter().map(Message::own).collect();
+        Ok(Plan { differences, commands, warnings, ..Plan::default() })
     }
 
     fn warnings(&self, caller: &Caller, before: &Image, after: &Image) -> Vec<String> {
@@ -120,6 +121,7 @@ const fn needed_right(change: &SecurityChange) -> Operation {
     }
 }
 
+/// The reason must be about users, ACLs and quotas. It then has only those topics that the request names.
 fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
-    ControlError::Other { kind, reason: reason.to_string() }
+    ControlError::Other { kind, reason: Message::own(reason.to_string()) }
 }

@@ -10,6 +10,7 @@ use millrace_api::{
 use millrace_http::Rule::{Cluster, Each, Identified};
 use millrace_http::{Answer, ApiError, Call, Content, Route, applied, json, paged, select_by, to, to_service};
 use millrace_metadata::security::Acl;
+use millrace_model::message;
 use std::sync::Arc;
 
 /// The longest password that is turned into credentials, in bytes.
@@ -94,7 +95,7 @@ async fn credentials(call: Call) -> Answer {
     call.context.guard.authorize(&call.caller, Alter, Resource::CLUSTER)?;
     let CredentialsRequest { password } = call.json().await?;
     if !(1..=LONGEST_PASSWORD).contains(&password.len()) {
-        return Err(ApiError::new(ErrorKind::InvalidRequest, format!("a password has 1 to {LONGEST_PASSWORD} bytes")));
+        return Err(ApiError::new(ErrorKind::InvalidRequest, message!("a password has 1 to {LONGEST_PASSWORD} bytes")));
     }
     let host = call.caller.client().map_or(std::net::Ipv4Addr::LOCALHOST.into(), |client| client.host);
     Ok(json(&CredentialsAnswer { credentials: call.context.environment.credentials(password, host).await? }))

@@ -53,7 +53,9 @@ impl AccessService {
                 Err(error) => return Err(error.into()),
             }
             differences.iter().for_each(|difference| drop(self.guard.changed(caller, "apply", difference)));
-            plan.warnings.iter().for_each(|warning| tracing::warn!(warning, "about the access files"));
+            plan.warnings
+                .iter()
+                .for_each(|warning| tracing::warn!(warning = warning.as_str(), "about the access files"));
             tracing::info!(files = files.len(), differences = differences.len(), "access files applied");
             Ok(())
         })

@@ -7,7 +7,7 @@ use millrace_control::requests::refusal;
 use millrace_control::stats::{ClusterStats, Reports, brokers};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, required};
 use millrace_metadata::{BucketAccess, BucketChange, Command, Image};
-use millrace_model::{NodeId, TopicId};
+use millrace_model::{NodeId, TopicId, message};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ impl BucketService {
         let image = self.metadata.image();
         let url = &image.bucket().ok_or_else(|| refusal(ErrorKind::NotFound, "the cluster has no bucket"))?.url;
         if let Some(topic) = topics_with_history(&image).first().and_then(|id| image.topic_by_id(*id)) {
-            let reason = format!(
+            let reason = message!(
                 "the topic {} can have records that are only in {url}; delete it, or give these records up with \
                  remote.storage.enable=false and remote.log.delete.on.disable=true while the nodes have the [bucket] table",
                 topic.name
@@ -82,7 +82,7 @@ impl BucketService {
         let reports = self.bucket_reports().await?;
         if let Some((node, _)) = reports.of_nodes.iter().find(|(_, report)| report.bucket.is_some()) {
             let reason =
-                format!("node {node} still uses a bucket; remove [bucket] from all node files, and restart the nodes");
+                message!("node {node} still uses a bucket; remove [bucket] from all node files, and restart the nodes");
             return Err(refusal(ErrorKind::Conflict, reason));
         }
         self.metadata.propose(Command::Bucket(BucketChange::End)).await?;

@@ -6,7 +6,7 @@ use millrace_api::{BrokerConfigsQuery, ConfigInfo, ErrorKind};
 use millrace_client::ConfigOwner;
 use millrace_control::requests::{self, refusal};
 use millrace_control::{ControlError, required};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, message};
 
 impl ClusterService {
     /// Returns all configs of a broker by name, without the values of secrets.
@@ -21,7 +21,7 @@ impl ClusterService {
         self.guard.authorize(caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
         let (image, node) = (self.metadata.image(), query.node.map_or(self.node_id, NodeId::new));
         if image.broker(node).is_none() {
-            let reason = format!("the cluster has no broker {node}; `millrace cluster status` lists its brokers");
+            let reason = message!("the cluster has no broker {node}; `millrace cluster status` lists its brokers");
             return Err(refusal(ErrorKind::NotFound, reason));
         }
         let name = node.to_string();

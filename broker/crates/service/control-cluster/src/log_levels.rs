@@ -9,7 +9,7 @@ use millrace_control::requests::{invalid, refusal};
 use millrace_control::stats::brokers;
 use millrace_control::{ControlError, required};
 use millrace_diagnostics::{Level, LogLevels};
-use millrace_model::NodeId;
+use millrace_model::{Message, NodeId, message};
 use std::collections::BTreeSet;
 
 impl ClusterService {
@@ -53,7 +53,7 @@ impl ClusterService {
         let Some(id) = query.node else { return Ok(nodes) };
         nodes.retain(|node| node.get() == id);
         if nodes.is_empty() {
-            let reason = format!("the cluster has no node {id}; `millrace cluster status` lists its nodes");
+            let reason = message!("the cluster has no node {id}; `millrace cluster status` lists its nodes");
             return Err(refusal(ErrorKind::NotFound, reason));
         }
         Ok(nodes)
@@ -77,8 +77,8 @@ fn validated(change: LogLevelChange) -> Result<LogLevelChange, ControlError> {
     let find = |logger: String| {
         levels.find(&logger).ok_or_else(|| {
             let logger = format!("{logger:.200}");
-            let hint = did_you_mean(&logger, levels.effective().keys().map(String::as_str));
-            let reason = format!(
+            let hint = Message::own(did_you_mean(&logger, levels.effective().keys().map(String::as_str)));
+            let reason = message!(
                 "there is no logger {logger:?}, and `millrace log-level list --all` has those that exist{hint}"
             );
             refusal(ErrorKind::NotFound, reason)
@@ -86,7 +86,7 @@ fn validated(change: LogLevelChange) -> Result<LogLevelChange, ControlError> {
     };
     Ok(match change {
         LogLevelChange::Set { logger, level } => {
-            let unknown = || invalid(format!("{level:.20} is no level; use off, error, warn, info, debug or trace"));
+            let unknown = || invalid(message!("{level:.20} is no level; use off, error, warn, info, debug or trace"));
             let level = Level::named(&level).ok_or_else(unknown)?.name.to_owned();
             LogLevelChange::Set { logger: find(logger)?, level }
         }

@@ -7,7 +7,7 @@ use millrace_cluster::ProposeError;
 use millrace_control::ControlError;
 use millrace_control::requests::require_revision;
 use millrace_metadata::{Goal, Image, Move};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, message};
 use serde_json::json;
 
 /// The partitions that move at the same time.
@@ -32,7 +32,7 @@ impl ClusterService {
             |batch| image.plan_moves(&request.goal, batch, factors.as_ref()).map_err(ProposeError::Refused);
         if expected.expect.is_some() {
             let present = revision(&image, &request.goal, &plan_moves(None)?.moves);
-            require_revision(expected, &present, "the plan of the moves")?;
+            require_revision(expected, &present, &message!("the plan of the moves"))?;
         }
         let plan = plan_moves(batch)?;
         let revision = request.dry_run.then(|| revision(&image, &request.goal, &plan.moves));

@@ -6,7 +6,7 @@ use millrace_access::{Caller, Proof};
 use millrace_api::{CallerProof, RelayInfo};
 use millrace_client::RELAYED;
 use millrace_control::{ControlError, required};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, message};
 use millrace_shares::Permit;
 
 /// The most bytes of all responses that their clients have not read yet.
@@ -54,7 +54,7 @@ impl ClusterService {
         let size: usize = parts.iter().map(Bytes::len).sum();
         let counted = if size <= SMALL { 0 } else { size };
         let _memory = self.unread.try_take(counted).ok_or_else(|| {
-            ControlError::unavailable(format!(
+            ControlError::Unavailable(message!(
                 "the response has {size} bytes, and all unread responses together may have {UNREAD}; try again later"
             ))
         })?;

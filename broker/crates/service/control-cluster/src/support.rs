@@ -9,7 +9,7 @@ use millrace_api::{ClusterSupport, NodeQuery, NodeSupport};
 use millrace_control::{ControlError, required};
 use millrace_diagnostics::redaction;
 use millrace_metadata::{Attachment, Connector, Image, Topic};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, message};
 use millrace_problems::Problem;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -44,8 +44,8 @@ impl ClusterService {
         let request = ReportRequest { support: true, ..ReportRequest::default() };
         let report = required(&self.stats)?.report_within(node, &request, NODE_LIMIT).await;
         let report =
-            report.map_err(|reason| ControlError::unavailable(format!("node {node} does not answer: {reason}")))?;
-        report.support.ok_or_else(|| ControlError::unavailable(format!("node {node} has not sent its part")))
+            report.map_err(|reason| ControlError::Unavailable(message!("node {node} does not answer: {reason}")))?;
+        report.support.ok_or_else(|| ControlError::Unavailable(message!("node {node} has not sent its part")))
     }
 
     /// As `/v1/metadata` does, a bundle shows all topics and connectors. It also has the configs of the brokers.

@@ -268,7 +268,7 @@ impl FileService {
         self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
         let drops_plugins = reserved.reason == Reservation::Plugins && !has_plugins(file);
         if drops_plugins || only_creates(request, name) {
-            return Err(Problems::from(file.name.place.problem(reserved.to_string())).into());
+            return Err(Problems::from(file.name.place.problem(reserved)).into());
         }
         Ok(())
     }
@@ -284,7 +284,7 @@ impl FileService {
             }
             if let Err(error) = validate_tiering(image, &file.name.value, &configs, &keys) {
                 let place = file.config.get(error.key()).map_or(&file.name.place, |config| &config.place);
-                problems.push(place.problem(error.to_string()));
+                problems.push(place.problem(error));
             }
         }
         Problems::check(problems)

@@ -12,6 +12,7 @@ use millrace_control::requests::invalid;
 use millrace_files::TopicFile;
 use millrace_files::topic::{PluginUse, named_topic, parse_each};
 use millrace_metadata::Image;
+use millrace_model::message;
 
 /// Returns true if the request has the file of this topic only to create it if it is missing.
 pub(super) fn only_creates(request: &ApplyRequest, topic: &str) -> bool {
@@ -40,7 +41,7 @@ impl FileService {
         image: &Image,
     ) -> Result<(Vec<TopicFile>, ApplyRequest), ControlError> {
         let mut completed = without_ignored_files(request, image);
-        let parsed = parse_each(&request.files)?;
+        let parsed = parse_each(&request.files).map_err(Problems::of_request)?;
         if let Some(topic) = &request.only_topic {
             check_only_topic(request, topic)?;
         }
@@ -52,7 +53,7 @@ impl FileService {
             } else if request.attach_only.as_ref() == Some(name) {
                 let exported = self.topic_file(caller, name)?.bundle;
                 completed.components.extend(exported.components);
-                for present in parse_each(&exported.files)? {
+                for present in parse_each(&exported.files).map_err(Problems::of_request)? {
                     files.push(attach(&file, present).map_err(Problems::from)?);
                 }
             }
@@ -69,8 +70,8 @@ fn check_only_topic(request: &ApplyRequest, topic: &str) -> Result<(), ControlEr
     let Some((file, other)) = named.iter().find(|(_, name)| !name.as_ref().is_some_and(is_allowed)) else {
         return Ok(());
     };
-    let other = other.as_ref().map_or_else(|| "no topic".to_owned(), |other| format!("the topic {other}"));
-    Err(invalid(format!(
+    let other = other.as_ref().map_or_else(|| "no topic".into(), |other| message!("the topic {other}"));
+    Err(invalid(message!(
         "{file} describes {other}, but this request may change only the topic {topic}; write name = \"{topic}\", or open \
          the workbench of the other topic"
     )))
@@ -84,8 +85,8 @@ fn attach(own: &TopicFile, mut present: TopicFile) -> Result<TopicFile, Problem>
     let is_of_queries = !own.plugins.iter().any(is_uploaded);
     let becomes_result = is_of_queries && own.query.is_some() && present.query.is_none();
     if source(own) != source(&present) || becomes_result {
-        let advice = "give this topic another name, or change it with `millrace apply`";
-        return Err(own.name.place.problem(format!("{name} exists, and is another kind of topic; {advice}")));
+        let advice = message!("give this topic another name, or change it with `millrace apply`");
+        return Err(own.name.place.problem(message!("{name} exists, and is another kind of topic; {advice}")));
     }
 
     // Each plugin takes the place of its earlier build. A new one runs last, so it gets nothing that the others hide.

@@ -16,7 +16,7 @@ use millrace_files::topic::{Component, parse_each};
 use millrace_metadata::{
     Command, Connector, ConnectorChange, ConnectorSpec, FileSubject, IN_TOPIC_FILE, Image, PluginReference, Settings,
 };
-use millrace_model::{IntoOrdered as _, join_all};
+use millrace_model::{IntoOrdered as _, Message, join_all, message};
 use std::collections::BTreeSet;
 
 impl FileService {
@@ -29,7 +29,7 @@ impl FileService {
         image: &Image,
         plan: &mut Plan,
     ) -> Result<(), ControlError> {
-        let mut files = parse_connectors(&request.files)?;
+        let mut files = parse_connectors(&request.files).map_err(Problems::of_request)?;
         let mut problems = Vec::new();
         self.plan_removed_tables(caller, topics, &files, image, plan)?;
         files.extend(self.connectors_of_tables(caller, request, (topics, &files), image, plan)?);
@@ -59,7 +59,7 @@ impl FileService {
         let mut commands = Vec::new();
         self.guard.authorize_config(caller, image, name, Operation::DescribeConfigs)?;
         let Some(connectors) = &self.connectors else {
-            return Err(Problems::from(file.name.place.problem("this node runs no connectors")).into());
+            return Err(Problems::from(file.name.place.problem(message!("this node runs no connectors"))).into());
         };
         let mut settings: Settings =
             file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).into_map();
@@ -107,7 +107,7 @@ impl FileService {
         self.guard.authorize_config(caller, image, name, Operation::AlterConfigs)?;
         let checked = connectors.check(caller, &registered, settings).await.map_err(|error| match error {
             ConnectError::Forbidden(denied) => ControlError::Forbidden(denied),
-            error => Problems::from(file.problem(CLASS, &error.to_string())).into(),
+            error => Problems::from(file.problem(CLASS, error)).into(),
         })?;
         let Checked { mut spec, fields, problems, unknown, missing_grants } = checked;
         spec.owner = owner.unwrap_or(spec.owner);
@@ -116,14 +116,15 @@ impl FileService {
             known.extend(["on-fault", "dead-letter-topic", "owner"].map(str::to_owned));
         }
         let unknown = unknown.iter().filter(|key| !kept.contains_key(*key)).map(|key| {
-            file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str))))
+            let hint = Message::own(did_you_mean(key, known.iter().map(String::as_str)));
+            file.problem(key, message!("unknown key{hint}"))
         });
         let located = |MissingGrant { setting, problem, .. }: &MissingGrant| {
             let has_grant = file.settings.contains_key(&problem.field);
             file.problem(if has_grant { &problem.field } else { setting }, &problem.reason)
         };
         let ungranted = missing_grants.iter().filter(|it| it.is_certain).map(located);
-        plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).to_string()));
+        plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).message()));
         let problems = problems.iter().map(|it| match spec.settings.get(&it.field) {
             Some(value) if takes_durations(image, self.builtins, &spec.settings) => {
                 let mut problem = it.clone();
@@ -136,7 +137,7 @@ impl FileService {
         let differences = differences(name, before, &spec);
         commands.push(Command::Connector { name: name.clone(), change: ConnectorChange::Put(Box::new(spec)) });
         let (_, tried) = image.apply(image.index(), &Command::All(commands.clone()));
-        tried.map_err(|error| Problems::from(file.name.place.problem(error.to_string())))?;
+        tried.map_err(|error| Problems::from(file.name.place.problem(error)))?;
         plan.differences.extend(differences);
         plan.commands.extend(commands);
         Ok(())
@@ -148,7 +149,7 @@ impl FileService {
         &self,
         caller: &Caller,
         request: &ApplyRequest,
-    ) -> Result<Vec<String>, Problems> {
+    ) -> Result<Vec<Message>, Problems> {
         let Some(connectors) = &self.connectors else { return Ok(Vec::new()) };
         let shown = move |connector: &Connector, trace: &str| {
             if self.guard.may_see_errors(caller, connector) { trace } else { WITHHELD }.to_owned()
@@ -164,7 +165,7 @@ impl FileService {
         let stopped = join_all(Vec::from_iter(started)).await.into_iter().flatten();
         let (waiting, failed): (Vec<_>, Vec<_>) = stopped.partition(|(waits, _)| *waits);
         Problems::check(failed.into_iter().map(|(_, problem)| problem).collect())?;
-        Ok(waiting.iter().map(|(_, problem)| problem.to_string()).collect())
+        Ok(waiting.iter().map(|(_, problem)| problem.message()).collect())
     }
 }
 

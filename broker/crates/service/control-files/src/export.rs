@@ -17,7 +17,7 @@ use millrace_files::topic::{SourceFile, check_plugin_version};
 use millrace_metadata::schemas::SubjectConfig;
 use millrace_metadata::security::{Acl, Subject};
 use millrace_metadata::{Image, PluginReference, Topic};
-use millrace_model::{IntoOrdered as _, abridged};
+use millrace_model::{IntoOrdered as _, abridged, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl FileService {
         if !can_have_file(topic) {
             return Err(refusal(
                 ErrorKind::Conflict,
-                format!("{name} has the name of an internal topic, so it has no file"),
+                message!("{name} has the name of an internal topic, so it has no file"),
             ));
         }
         let mut exporter = Exporter::new(&image, self.guard.authorizer(), caller, self.builtins);

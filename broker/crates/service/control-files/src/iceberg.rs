@@ -20,7 +20,7 @@ use millrace_files::connector::ConnectorFile;
 use millrace_files::iceberg::{WAREHOUSE, connector_of, relative_warehouse};
 use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, Property, Settings, Topic};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message};
 use sql_expr::Type;
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ impl FileService {
             let may_change_file = |owner| self.guard.may_topic(&Caller::from(owner), Operation::AlterConfigs, topic);
             let is_of_reader = !connector.spec.owner.as_ref().is_none_or(may_change_file);
             if is_of_reader && !self.guard.may(caller, right.operation, right.resource()) {
-                plan.warnings.push(format!("another user has given {topic} an Iceberg table, which stays as it is"));
+                plan.warnings.push(message!("another user has given {topic} an Iceberg table, which stays as it is"));
                 continue;
             }
             self.guard.require(caller, &[right.needed_for("a topic file that no longer has [iceberg]")])?;
@@ -56,7 +56,7 @@ impl FileService {
             differences.push(CLASS, Some(connector.spec.plugin.to_string().into()), None);
             plan.differences.extend(differences.all);
             plan.commands.push(Command::Connector { name: connector.name.clone(), change: ConnectorChange::Delete });
-            plan.warnings.push(format!(
+            plan.warnings.push(message!(
                 "the Iceberg table of {topic} keeps its files, but gets no more records or deletions, is no longer \
                  maintained, and cannot be read through the catalog of the nodes; with [iceberg] in the file again, it \
                  continues where it has ended"
@@ -96,13 +96,13 @@ fn check_name(topic: &String, table: &ConnectorFile, files: &[ConnectorFile], im
     let Located { value: name, place } = &table.name;
     let is_other = |spec: &ConnectorSpec| !spec.plugin.is_iceberg() || spec.settings.get("topics") != Some(topic);
     let reason = match files.iter().find(|file| file.name.value == *name) {
-        Some(file) => format!("which {} also describes", file.name.place.file),
+        Some(file) => message!("which {} also describes", file.name.place.file),
         None if image.connector(name).is_some_and(|it| is_other(&it.spec)) => {
-            "which exists and does something else; delete it, or write a connector file with another name".to_owned()
+            "which exists and does something else; delete it, or write a connector file with another name".into()
         }
         None => return Ok(()),
     };
-    Err(place.problem(format!("this table stands for the connector {name}, {reason}")))
+    Err(place.problem(message!("this table stands for the connector {name}, {reason}")))
 }
 
 /// Adds the settings that a file need not state.
@@ -114,7 +114,7 @@ fn completed(
     let mut file = table.clone();
     let whole = &table.name.place;
     if let Some(Located { place, .. }) = relative_warehouse(table) {
-        let reason = "only the command line can resolve a relative path; write the whole path";
+        let reason = message!("only the command line can resolve a relative path; write the whole path");
         let value = request.warehouses.get(&place.file).ok_or_else(|| place.problem(reason))?.clone();
         file.settings.insert(WAREHOUSE.to_owned(), Located { value, place: place.clone() });
     }
@@ -123,7 +123,7 @@ fn completed(
         && value.contains(',')
     {
         return Err(
-            place.problem(format!("{value} has a comma, so grants.write cannot list it; choose another directory"))
+            place.problem(message!("{value} has a comma, so grants.write cannot list it; choose another directory"))
         );
     }
     if let Some(columns) = columns.filter(|_| !table.settings.contains_key(COLUMNS)) {
@@ -183,17 +183,17 @@ pub(super) fn columns_of_query(topic: &Topic, image: &Image) -> Option<Columns> 
 }
 
 /// Refuses the columns of a query that would become strings. A table could not change their types later.
-fn check_types(columns: &[(String, Type)]) -> Result<(), String> {
-    let mut vague = columns.iter().filter_map(|(name, of)| match of {
-        Type::Unknown | Type::Any => Some(format!("{name} has no known type")),
-        Type::Numeric(None) => Some(format!("{name} can have any number of digits")),
+fn check_types(columns: &[(String, Type)]) -> Result<(), Message> {
+    let vague = columns.iter().filter_map(|(name, of)| match of {
+        Type::Unknown | Type::Any => Some(message!("{name} has no known type")),
+        Type::Numeric(None) => Some(message!("{name} can have any number of digits")),
         _ => None,
     });
-    let reasons = vague.join(", and ");
+    let reasons = Message::join(vague, ", and ");
     if reasons.is_empty() {
         return Ok(());
     }
-    Err(format!(
+    Err(message!(
         "each column of a table needs a fixed type, but {reasons}; add a cast to the query, such as ::TEXT, ::BIGINT, \
              ::DOUBLE PRECISION or ::NUMERIC(18, 2)"
     ))

@@ -17,6 +17,7 @@ use millrace_files::TopicFile;
 use millrace_files::query::{Definition, SqlText};
 use millrace_files::topic::with_internal_topics;
 use millrace_metadata::{FileSubject, Image, VIEW_KEYS, topic_of_file};
+use millrace_model::{Message, message};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +68,7 @@ impl FileService {
                 kept.extend(kept::add_to_file(file, image));
                 self.describe_plugins(caller, request, image, file).await;
             }
-            let mut files = with_internal_topics(files, Some(image))?;
+            let mut files = with_internal_topics(files, Some(image)).map_err(Problems::of_request)?;
             // The configs of an internal topic follow from its file, unless they are known to be from somebody else.
             for file in files.iter_mut().filter(|file| topic_of_file(&file.name.value) != file.name.value) {
                 if image.has_values_from_file(&FileSubject::Topic(file.name.value.clone())) {
@@ -81,7 +82,7 @@ impl FileService {
             planner.plan_all().await?;
             let unused = planner.unused();
             let QueryPlanner { files, mut schemas, mut defining, mut attached, .. } = planner;
-            schemas.plan.warnings.extend(unused.iter().map(Problem::to_string));
+            schemas.plan.warnings.extend(unused.iter().map(Problem::message));
             let mut desired = millrace_control_plan::resolve(files, image, &request.components, self.builtins)?;
             let problems = desired.iter_mut().filter_map(|topic| {
                 let name = &topic.file.name.value;
@@ -108,8 +109,9 @@ impl FileService {
             // The start of the plugin reports a component that is missing.
             let Ok(component) = self.store.component(plugin.hash).await else { continue };
             if !Interfaces::of(&component).exports.iter().any(|name| name.split('@').next() == Some(FUNCTION)) {
-                let advice = "`millrace plugin new --kind function` creates one";
-                problems.push(place.problem(format!("{} is not a plugin of the kind function; {advice}", plugin.name)));
+                let advice = message!("`millrace plugin new --kind function` creates one");
+                problems
+                    .push(place.problem(message!("{} is not a plugin of the kind function; {advice}", plugin.name)));
             }
         }
         Problems::check(problems)
@@ -125,7 +127,7 @@ impl FileService {
                 let turn = self.planning.take(1).await;
                 // The job has the turn, because it goes on if its request is dropped.
                 let planned = plugins.in_background(move |_| (job(), turn)).await;
-                planned.ok_or_else(|| ControlError::unavailable("the planner has failed; see the node's log"))?.0
+                planned.ok_or_else(|| ControlError::Unavailable("the planner has failed; see the node's log".into()))?.0
             }
             None => job(),
         };
@@ -293,7 +295,12 @@ impl QueryPlanner<'_> {
                     continue;
                 }
             };
-            return Err(Problems::from(text.problem_at(*line, *column, format!("{name} {refusal}"))).into());
+            return Err(Problems::from(text.problem_at(
+                *line,
+                *column,
+                message!("{name} {refusal}", refusal = Message::from(refusal)),
+            ))
+            .into());
         }
         let mut configs = file.configs();
         let [_, format] = VIEW_KEYS;
@@ -335,7 +342,7 @@ impl QueryPlanner<'_> {
             }
             let Some(KnownTopic { configs, .. }) = self.known(&name) else { continue };
             let target = match is_typed && !TopicSchemas::of(&name, &configs).value.is_declared {
-                true => Target::Refused(format!(
+                true => Target::Refused(message!(
                     "the results do not have the schema of their records; to have one derived, set \
                      \"millrace.value.format\" = \"registry\" for {name}"
                 )),
@@ -368,11 +375,13 @@ impl QueryPlanner<'_> {
             let columns =
                 file.columns.iter().filter(|(topic, _)| own.clone().all(|it| !it.columns.contains_key(*topic)));
             warnings.extend(columns.map(|(_, text)| {
-                text.place.problem("no query of this file uses these columns; check the name of the topic")
+                text.place.problem(message!("no query of this file uses these columns; check the name of the topic"))
             }));
             let is_called = |name: &str| own.clone().flat_map(|it| it.steps.iter().flatten()).any(|it| it.name == name);
             let functions = file.functions.iter().map(|function| &function.name).filter(|name| !is_called(&name.value));
-            warnings.extend(functions.map(|name| name.place.problem("no query of this file calls this function")));
+            warnings.extend(
+                functions.map(|name| name.place.problem(message!("no query of this file calls this function"))),
+            );
         }
         warnings
     }

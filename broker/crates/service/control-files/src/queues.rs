@@ -16,7 +16,7 @@ use millrace_dead_letter_format::topic::missing_configs;
 use millrace_files::queue::Queue;
 use millrace_files::topic::{TopicFile, parse_each};
 use millrace_metadata::{Command, Feature, Image, QueueChange, Topic, default_dead_letter_topic};
-use millrace_model::Random;
+use millrace_model::{Message, Random, message};
 use millrace_share::{StateKey, dead_letters};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl FileService {
             for queue in &file.queues {
                 let first: &Queue = seen.entry(&queue.group.value).or_insert(queue);
                 if first.changes() != queue.changes() {
-                    let reason = format!(
+                    let reason = message!(
                         "{} gives this group other settings; they hold for all its topics",
                         first.group.place.file
                     );
@@ -81,7 +81,7 @@ impl FileService {
     }
 
     /// Waits until the queues of files run, so that they get the records that are produced next. Returns warnings about the others.
-    pub(super) async fn wait_for_queues(&self, request: &ApplyRequest) -> Vec<String> {
+    pub(super) async fn wait_for_queues(&self, request: &ApplyRequest) -> Vec<Message> {
         let image = self.metadata.image();
         let until = tokio::time::Instant::now() + START_LIMIT;
         let mut warnings = Vec::new();
@@ -100,7 +100,7 @@ impl FileService {
                     }
                 };
                 if tokio::time::timeout_at(until, all_run).await.is_err() {
-                    warnings.push(format!(
+                    warnings.push(message!(
                         "the queue {group} of {} does not run yet; `millrace status` shows why",
                         topic.name
                     ));
@@ -176,13 +176,13 @@ impl Planner<'_> {
         let has_file = |topic: &str| desired.iter().any(|it| it.file.name.value == topic);
         let topic = &file.name.value;
         let group = &queue.group.value;
-        let problem = |config: &str, reason: String| {
+        let problem = |config: &str, reason: Message| {
             refused(queue.configs.get(config).map_or(&queue.group.place, |it| &it.place).problem(reason))
         };
         self.guard.authorize(self.caller, Operation::DescribeConfigs, Resource::group(group))?;
         if self.image.level(Feature::Share) == 0 {
             let reason = "this cluster has no share groups; switch them on with `kafka-features.sh upgrade --feature share.version=1`";
-            return Err(problem("", reason.to_owned()));
+            return Err(problem("", reason.into()));
         }
         let mut topics = self.topics_of(group);
         topics.insert(topic.clone());
@@ -192,7 +192,7 @@ impl Planner<'_> {
             .find(|it| !has_file(it))
             .filter(|_| changed.iter().any(|name| name != DECLARED_TOPICS && name != WORKER_TOPICS))
         {
-            self.plan.warnings.push(format!(
+            self.plan.warnings.push(message!(
                 "the settings of the queue {group} also change for {other}, whose file is not among these"
             ));
         }
@@ -208,17 +208,17 @@ impl Planner<'_> {
         self.name_owner(topic, queue, &dead_letters)?;
         let existing = self.image.topic(&dead_letters.topic);
         dead_letters::check(&dead_letters, topic, existing.map(|it| &**it))
-            .map_err(|it| problem(DEAD_LETTER_TOPIC, format!("{}; {}", it.cause, it.next_step)))?;
+            .map_err(|it| problem(DEAD_LETTER_TOPIC, Message::own(format!("{}; {}", it.cause, it.next_step))))?;
         if let Some(existing) = existing {
             self.plan.warnings.extend(weakness(existing, self.image.source(&source), &self.keys));
             return Ok(());
         }
         self.guard.authorizer().require_creation(self.before, self.caller, &dead_letters.topic)?;
         let unreserved = self.metadata.check_unreserved(&dead_letters.topic);
-        unreserved.map_err(|reserved| problem(DEAD_LETTER_TOPIC, reserved.to_string()))?;
+        unreserved.map_err(|reserved| problem(DEAD_LETTER_TOPIC, Message::of(&reserved)))?;
         let sources = self.sources_of(&dead_letters.topic, desired);
         let new = dead_letters::new_topic(&dead_letters.topic, &sources, &self.keys, self.random);
-        let new = new.map_err(|error| problem(DEAD_LETTER_TOPIC, error.to_string()))?;
+        let new = new.map_err(|error| problem(DEAD_LETTER_TOPIC, Message::of(&error)))?;
         let mut differences = Differences::of(&dead_letters.topic);
         differences.push("partitions", None, Some(1.into()));
         differences.configs(&BTreeMap::new(), &new.config);
@@ -280,22 +280,23 @@ impl Planner<'_> {
 }
 
 /// Returns a warning if a dead-letter topic that exists already could lose dead letters before their records are lost.
-fn weakness(topic: &Topic, source: &Topic, keys: &BrokerKeys) -> Option<String> {
+fn weakness(topic: &Topic, source: &Topic, keys: &BrokerKeys) -> Option<Message> {
     let missing = missing_configs(&topic.config, &[source], keys).ok().filter(|it| !it.is_empty())?;
     let configs = missing.iter().map(|(key, value)| format!("{key}={value}")).join(", ");
-    Some(format!(
+    Some(message!(
         "the dead-letter topic {} does not keep dead letters as long or as safely as {} keeps records; give it the \
          configs {configs}",
-        topic.name, source.name
+        topic.name,
+        source.name
     ))
 }
 
 /// Adds the configs of the broker that determine a range.
-fn with_hint(error: &KeyError) -> String {
+fn with_hint(error: &KeyError) -> Message {
     match error.key().strip_prefix("share.").filter(|_| matches!(error, KeyError::OutOfRange { .. })) {
         Some(rest) => {
-            format!("{error} The broker's group.share.min.{rest} and group.share.max.{rest} change that range")
+            message!("{error} The broker's group.share.min.{rest} and group.share.max.{rest} change that range")
         }
-        None => error.to_string(),
+        None => Message::of(error),
     }
 }

@@ -19,7 +19,7 @@ use millrace_metadata::schemas::{
     Compatibility, SchemaChange, SchemaReference, SchemaType, SubjectConfig, Version, qualify, split,
 };
 use millrace_metadata::{Command, FileSubject, Image};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message};
 use millrace_registry::{
     Conflict, FieldChange, Prepared, Registration, Registry, RegistryError, VERSION_PROPERTY, format_of,
 };
@@ -64,7 +64,7 @@ impl FileService {
         (request, topics): (&ApplyRequest, &[TopicFile]),
         image: &Image,
     ) -> Result<SchemaPlan, ControlError> {
-        let schemas = parse_schemas(&request.files, topics)?;
+        let schemas = parse_schemas(&request.files, topics).map_err(Problems::of_request)?;
         if schemas.is_empty() {
             return Ok(SchemaPlan { plan: Plan::default(), image: image.clone(), described: BTreeMap::new() });
         }
@@ -82,7 +82,7 @@ impl FileService {
             let path = &schema.path.value;
             let Some(sent) = request.schemas.iter().find(|it| it.file == *file && it.path == *path) else {
                 problems.push(
-                    schema.path.place.problem(format!("the request lacks the text of {path}; use millrace apply")),
+                    schema.path.place.problem(message!("the request lacks the text of {path}; use millrace apply")),
                 );
                 continue;
             };
@@ -90,7 +90,7 @@ impl FileService {
                 Ok(()) => {}
                 Err(error @ (RegistryError::Forbidden(_) | RegistryError::Unavailable(_))) => return Err(error.into()),
                 Err(RegistryError::Incompatible(conflict)) => problems.extend(incompatible(schema, &conflict)),
-                Err(error) => problems.push(schema.path.place.problem(format!("{path}: {error}"))),
+                Err(error) => problems.push(schema.path.place.problem(message!("{path}: {error}"))),
             }
         }
         Problems::check(problems)?;
@@ -117,18 +117,18 @@ impl FileService {
         query: &Planned,
         schemas: &mut SchemaPlan,
     ) -> Result<(), ControlError> {
-        let refused = |reason: String| ControlError::from(Problems::from(query.place.problem(reason)));
+        let refused = |reason: Message| ControlError::from(Problems::from(query.place.problem(reason)));
         for (subject, text) in &query.schemas {
             let mut planner = self.schema_planner(caller, &schemas.image)?;
             match planner.add(&derived(subject, &query.place), None, text).await {
                 Ok(()) => {}
                 Err(error @ (RegistryError::Forbidden(_) | RegistryError::Unavailable(_))) => return Err(error.into()),
                 Err(RegistryError::Incompatible(conflict)) => return Err(refused(incompatible_results(&conflict))),
-                Err(error) => return Err(refused(format!("the schema of the results cannot be registered: {error}"))),
+                Err(error) => return Err(refused(message!("the schema of the results cannot be registered: {error}"))),
             }
             let other = schemas.described.insert(subject.clone(), query.place.clone());
             if let Some(FileLocation { file, line, .. }) = other.filter(|_| !planner.plan.commands.is_empty()) {
-                return Err(refused(format!(
+                return Err(refused(message!(
                     "the results have another schema than {file}:{line} gives the subject {subject}; remove that, or select the same columns"
                 )));
             }
@@ -145,7 +145,7 @@ impl FileService {
         let named = TopicSchemas::of("", &topic.configs()).registry;
         let is_built_in = matches!(self.registries.outside().ok()?.choose(named.as_deref()), Ok(None));
         (!is_built_in).then(|| {
-            first.subject.place.problem(format!(
+            first.subject.place.problem(message!(
                 "the topic uses an outside registry, and files change only that of the cluster; register the schema \
                  there, or set \"millrace.schema.registry\" = \"{BUILT_IN}\""
             ))
@@ -193,7 +193,7 @@ impl Planner<'_> {
             && schema.version.is_none()
             && self.image.schemas().latest(&found.subject) != Some(found)
         {
-            let warning = format!("{subject} returns to the schema of its version {}, as a new version", found.number);
+            let warning = message!("{subject} returns to the schema of its version {}, as a new version", found.number);
             let prepared = self.register(Registration { version: Some(-1), ..request }).await?;
             self.plan.warnings.extend(matches!(prepared, Prepared::New(_)).then_some(warning));
             return Ok(prepared);
@@ -333,13 +333,18 @@ fn derived(subject: &str, place: &FileLocation) -> SchemaFile {
     }
 }
 
-fn incompatible_results(Conflict { subject, backward, forward, reserved, .. }: &Conflict) -> String {
+fn incompatible_results(Conflict { subject, backward, forward, reserved, .. }: &Conflict) -> Message {
     let reason = backward.iter().chain(forward).map(|it| &it.description).chain(reserved).next();
-    format!(
+    message!(
         "the schema of the new results is not compatible with that of {subject}: {}; cast the column to its former type, \
          give it another name, or set the compatibility of the subject to none",
-        reason.map_or("", |reason| reason.trim_end_matches('.'))
+        difference(reason.map_or("", |reason| reason.trim_end_matches('.')))
     )
+}
+
+/// Takes a difference between two versions of a subject. It quotes only these, and the caller has READ on the subject.
+fn difference(description: &str) -> Message {
+    Message::own(description.to_owned())
 }
 
 fn references(all: &[SchemaReference]) -> Option<Value> {
@@ -353,14 +358,20 @@ fn incompatible(
 ) -> Vec<Problem> {
     let path = &schema.path.value;
     let number = version.as_ref().map_or(0, |version| version.number);
-    let backward =
-        backward.iter().map(|it| format!("{path} cannot read version {number} of {subject}: {}", it.description));
-    let forward =
-        forward.iter().map(|it| format!("version {number} of {subject} cannot read {path}: {}", it.description));
-    let reasons =
-        reserved.iter().map(|reason| format!("{path}: {reason}")).chain(backward).chain(forward).take(MAX_REASONS);
-    let level = level.name().to_lowercase().replace('_', "-");
+    let backward = backward
+        .iter()
+        .map(|it| message!("{path} cannot read version {number} of {subject}: {}", difference(&it.description)));
+    let forward = forward
+        .iter()
+        .map(|it| message!("version {number} of {subject} cannot read {path}: {}", difference(&it.description)));
+    let reasons = reserved
+        .iter()
+        .map(|reason| message!("{path}: {}", difference(reason)))
+        .chain(backward)
+        .chain(forward)
+        .take(MAX_REASONS);
+    let level = Message::own(level.name().to_lowercase().replace('_', "-"));
     let advice =
-        format!("the level of {subject} is {level}; change {path}, or set another level with compatibility = \"…\"");
+        message!("the level of {subject} is {level}; change {path}, or set another level with compatibility = \"…\"");
     reasons.chain([advice]).map(|reason| schema.path.place.problem(reason)).collect()
 }

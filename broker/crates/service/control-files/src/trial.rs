@@ -5,11 +5,13 @@ use super::schemas::SchemaPlan;
 use futures::future::BoxFuture;
 use millrace_access::{Caller, rights};
 use millrace_api::ApplyRequest;
+use millrace_config::Problems;
 use millrace_control::ControlError;
 use millrace_control::requests::invalid;
 use millrace_control_plan::{Desired, FileGuard, FilePlanner, Plan, settle_grants};
 use millrace_files::topic::parse_each;
 use millrace_metadata::Image;
+use millrace_model::message;
 
 impl FilePlanner for FileService {
     fn desired_topics<'a>(
@@ -29,9 +31,9 @@ impl FilePlanner for FileService {
     ) -> BoxFuture<'a, Result<(Vec<Desired>, Image), ControlError>> {
         Box::pin(async move {
             let image = self.metadata.image();
-            let files = parse_each(&request.files)?;
+            let files = parse_each(&request.files).map_err(Problems::of_request)?;
             if files.iter().all(|file| file.name.value != name) {
-                return Err(invalid(format!("no file describes the topic {name}; give its [topic] this name")));
+                return Err(invalid(message!("no file describes the topic {name}; give its [topic] this name")));
             }
             let (mut desired, SchemaPlan { image: with_schemas, .. }) = self.desired(caller, request, &image).await?;
             settle_grants(&*self.store, &mut desired, &image).await;

@@ -9,6 +9,7 @@ use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_control_plan::{Desired, Plan};
 use millrace_files::connector::parse_connectors;
 use millrace_metadata::{Connector, ConnectorKind, Image};
+use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,10 +47,11 @@ impl FileService {
                     ("queue", name, Resource::group(name), groups.find(|it| it.value == name))
                 }
             };
+            let kind = Message::from(kind);
             let is_visible = in_file.is_some() || self.guard.may(caller, Operation::Describe, resource);
-            let writer = if is_visible { format!("the {kind} {name}") } else { format!("a {kind}") };
+            let writer = if is_visible { message!("the {kind} {name}") } else { message!("a {kind}") };
             let reason =
-                format!("only its query writes to {topic}, so {writer} cannot; give one of the two another topic");
+                message!("only its query writes to {topic}, so {writer} cannot; give one of the two another topic");
             let of_query = desired.iter().map(|it| &it.file.name).find(|it| it.value == *topic);
             problems.extend(in_file.or(of_query).map(|it| it.place.problem(reason)));
         }

@@ -6,13 +6,14 @@ use futures::future::BoxFuture;
 use millrace_control::PluginStore;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{Grants, Image};
+use millrace_model::{Message, message};
 
 /// Takes away the unstated grants that components do not need. Returns a note for each new attachment that keeps one.
 pub fn settle_grants<'a>(
     store: &'a dyn PluginStore,
     desired: &'a mut [Desired],
     image: &'a Image,
-) -> BoxFuture<'a, Vec<String>> {
+) -> BoxFuture<'a, Vec<Message>> {
     Box::pin(async move {
         let mut notes = Vec::new();
         for wanted in desired {
@@ -34,8 +35,10 @@ pub fn settle_grants<'a>(
                 ];
                 notes.extend(kept.into_iter().filter(|(.., is_kept)| *is_kept).map(|(key, what, _)| {
                     let name = &attachment.plugin.name;
-                    format!(
-                        "{name} of {topic} gets {what}, because its component needs that; `{key} = false` refuses it"
+                    message!(
+                        "{name} of {topic} gets {what}, because its component needs that; `{key} = false` refuses it",
+                        what = Message::from(what),
+                        key = Message::from(key)
                     )
                 }));
             }
@@ -45,7 +48,7 @@ pub fn settle_grants<'a>(
 }
 
 /// Returns a warning for each grant in the table of a plugin for which its component has none of the imports.
-pub fn unusable_grants(plugin: &PluginUse, name: &str, imports: &[String]) -> Vec<String> {
+pub fn unusable_grants(plugin: &PluginUse, name: &str, imports: &[String]) -> Vec<Message> {
     let PluginUse { grants, host_grants, unstated_grants, component, .. } = plugin;
     // The other grants include the clock and random numbers, so the file cannot do without these.
     let is_optional = *grants == Grants::default();
@@ -66,11 +69,13 @@ pub fn unusable_grants(plugin: &PluginUse, name: &str, imports: &[String]) -> Ve
     let mut warnings = Vec::new();
     for (key, is_granted, purpose, prefixes) in all {
         if is_granted && !imports.iter().any(|import| prefixes.iter().any(|prefix| import.starts_with(*prefix))) {
-            let reason = format!(
+            let reason = message!(
                 "{name} cannot use the grant `{key}`, because its component imports no interface for {purpose}; \
-                 remove the key"
+                 remove the key",
+                key = Message::from(key),
+                purpose = Message::from(purpose)
             );
-            warnings.push(component.place.problem(reason).to_string());
+            warnings.push(component.place.problem(reason).message());
         }
     }
     warnings

@@ -55,7 +55,7 @@ use millrace_metadata::{
     ApplyError, Attachment, Command, Follow, Image, MirrorSource, NewPartitions, NewTopic, Placement, Plugin,
     QueryChange, REPARTITION_PREFIX, StartAt, Topic, chains, is_merged, topic_of_file,
 };
-use millrace_model::{IntoOrdered as _, Message, NodeId, PartitionId, Random, TopicId};
+use millrace_model::{IntoOrdered as _, Message, NodeId, PartitionId, Random, TopicId, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -73,9 +73,7 @@ pub struct Plan {
     /// The new plugins at the follow stage of topics that exist, each with its topic.
     pub new_followers: Vec<(Arc<Topic>, Follow)>,
     /// Consequences that the differences do not show.
-    pub warnings: Vec<String>,
-    /// See [`PlanAnswer::messages`].
-    pub messages: Vec<Message>,
+    pub warnings: Vec<Message>,
     /// The queries that are new or changed.
     pub queries: Vec<PlannedQuery>,
     /// What the commands destroy or expose, once [`Hazards`] has been asked.
@@ -137,8 +135,7 @@ impl Plan {
         for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
             // The same files can also change a dependent, which then keeps running.
             if tried.has_stopped(&conflict.dependent) {
-                plan.warnings.push(conflict.consequence().to_string());
-                plan.messages.push(conflict.consequence());
+                plan.warnings.push(conflict.consequence());
             }
         }
         plan.warnings.extend(warnings::of_shared_outputs(desired, image));
@@ -196,10 +193,8 @@ impl Plan {
 }
 
 impl From<Plan> for PlanAnswer {
-    fn from(
-        Plan { differences, unnamed, unnamed_access, warnings, messages, queries, hazards, kept, .. }: Plan,
-    ) -> Self {
-        Self { differences, unnamed, unnamed_access, warnings, messages, queries, hazards, kept, ..Self::default() }
+    fn from(Plan { differences, unnamed, unnamed_access, warnings, queries, hazards, kept, .. }: Plan) -> Self {
+        Self { differences, unnamed, unnamed_access, warnings, queries, hazards, kept, ..Self::default() }
     }
 }
 
@@ -223,8 +218,8 @@ fn check_kind(file: &TopicFile, image: &Image) -> Result<(), Problem> {
     if source == wanted.map(|of| of.value.as_str()) {
         return Ok(());
     }
-    let found = source.map_or_else(|| "a topic of its own".to_owned(), |source| format!("a view of {source}"));
-    let reason = format!("{} exists and is {found}; delete it first", existing.name);
+    let found = source.map_or_else(|| "a topic of its own".into(), |source| message!("a view of {source}"));
+    let reason = message!("{} exists and is {found}; delete it first", existing.name);
     Err(wanted.map_or(&file.name.place, |of| &of.place).problem(reason))
 }
 
@@ -238,7 +233,7 @@ fn placement(
 ) -> Result<Placement, Problem> {
     if let Some(of) = &file.view_of {
         let source =
-            image.topic(&of.value).ok_or_else(|| of.place.problem(format!("there is no topic {}", of.value)))?;
+            image.topic(&of.value).ok_or_else(|| of.place.problem(message!("there is no topic {}", of.value)))?;
         differences.push("view of", None, Some(of.value.as_str().into()));
         return Ok(Placement::View { of: source.id });
     }
@@ -324,7 +319,7 @@ fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
         }
         let mut same = existing.followers().filter(|(old, _)| old.plugin.hash == attachment.plugin.hash);
         if let Some((_, Follow { name: old, .. })) = same.find(|(_, old)| !is_kept(&old.name)) {
-            return Err(plugin.component.place.problem(format!(
+            return Err(plugin.component.place.problem(message!(
                 "this component runs as {old}; write name = \"{old}\" to continue at \
                  its offsets, or name = \"{name}\" to start over"
             )));
@@ -347,7 +342,7 @@ fn add_partitions(
         let replicas = image.intended_factor(existing);
         if usize::try_from(factor.value).ok() != Some(replicas) {
             let reason =
-                format!("the partitions have {replicas} replicas; change that with `millrace cluster reassign`");
+                message!("the partitions have {replicas} replicas; change that with `millrace cluster reassign`");
             return Err(factor.place.problem(reason));
         }
     }
@@ -359,7 +354,7 @@ fn add_partitions(
                     continue;
                 }
                 let brokers: Vec<_> = partition.target().into_iter().map(NodeId::get).collect();
-                let reason = format!(
+                let reason = message!(
                     "partition {index} is on the brokers {brokers:?}; move it with `millrace cluster reassign`"
                 );
                 return Err(place.problem(reason));
@@ -372,11 +367,11 @@ fn add_partitions(
     };
     let total = usize::try_from(wanted.value).unwrap_or_default();
     if total != present && existing.name.starts_with(REPARTITION_PREFIX) {
-        let advice = "to start over, give this plugin another name";
-        return Err(wanted.place.problem(format!("the keys and their state are in {present} partitions; {advice}")));
+        let advice = message!("to start over, give this plugin another name");
+        return Err(wanted.place.problem(message!("the keys and their state are in {present} partitions; {advice}")));
     }
     if total < present {
-        let reason = format!("the topic has {present} partitions; partitions can be added, but not removed");
+        let reason = message!("the topic has {present} partitions; partitions can be added, but not removed");
         return Err(wanted.place.problem(reason));
     }
     if total > present {
@@ -402,17 +397,17 @@ fn registrations(topic: &Desired, image: &Image) -> Vec<Command> {
 fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
     match (error, &file.replication_factor) {
         (ApplyError::NotEnoughBrokers { factor, brokers }, Some(asked)) => {
-            asked.place.problem(format!("{factor} replicas need {factor} brokers, but the cluster has {brokers}"))
+            asked.place.problem(message!("{factor} replicas need {factor} brokers, but the cluster has {brokers}"))
         }
         (ApplyError::ReplicaAssignment { .. }, _) => {
-            file.replica_assignment.as_ref().map_or(&file.name.place, |lists| &lists.place).problem(error.to_string())
+            file.replica_assignment.as_ref().map_or(&file.name.place, |lists| &lists.place).problem(error)
         }
         // The caller may have no right to know the source.
         (ApplyError::IsView { view, .. }, _) => {
-            let problem = format!("{view} is a view, which has no records, partitions and configs of its own");
+            let problem = message!("{view} is a view, which has no records, partitions and configs of its own");
             file.view_of.as_ref().unwrap_or(&file.name).place.problem(problem)
         }
-        _ => file.name.place.problem_with(&error.message()),
+        _ => file.name.place.problem(error),
     }
 }
 

@@ -4,6 +4,7 @@ use super::{Desired, successors};
 use millrace_config::{FileLocation, Problem};
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{Attachment, Follow, Image, LinkError, MAX_TOPIC_NAME, REPARTITION_PREFIX, topic_of_file};
+use millrace_model::{message, own_words};
 use std::collections::BTreeSet;
 
 /// Checks the outputs of a desired topic in the image that will have it.
@@ -24,13 +25,15 @@ pub(super) fn check(topic: &Desired, image: &Image) -> Vec<Problem> {
             continue;
         };
         if !names.insert(&follow.name) {
-            let reason = format!("two plugins at the follow stage are called {}; give one a name = \"…\"", follow.name);
+            let reason =
+                message!("two plugins at the follow stage are called {}; give one a name = \"…\"", follow.name);
             problems.push(component.place.problem(reason));
         }
         if let Some(state) = &options.state
             && follow.changelog(name).len() > MAX_TOPIC_NAME
         {
-            let reason = format!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
+            let reason =
+                message!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
             problems.push(state.place.problem(reason));
         }
         if let (Some(keep), Err(reason)) = (&options.keep, image.check_deletion(name, follow)) {
@@ -59,6 +62,7 @@ pub(super) fn internal_output(attachment: &Attachment) -> Option<&String> {
 }
 
 /// An internal topic that remains from an earlier plugin.
+#[own_words]
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0} remains from an earlier plugin, and its records would count twice; use `millrace topic delete {0}`, and \

@@ -9,6 +9,7 @@ use millrace_control::ControlError;
 use millrace_files::serde_text;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::Image;
+use millrace_model::Message;
 use millrace_plugins::{AttachmentError, AttachmentPart};
 use std::fmt;
 
@@ -34,7 +35,7 @@ pub trait FilePlanner: Send + Sync + fmt::Debug {
 
 /// Converts the error of an attachment to a problem at the key that must change.
 pub fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
-    let reason = serde_text::plain(&error.to_string());
+    let reason = Message::of(error).map_operands(&serde_text::plain);
     match error.part() {
         AttachmentPart::Plugin => plugin.component.place.problem(reason),
         AttachmentPart::Config => {

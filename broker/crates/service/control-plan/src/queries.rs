@@ -6,6 +6,7 @@ use millrace_config::Problem;
 use millrace_config::units::show_bytes;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{Attachment, Command, Image, Query, QueryChange, QueryOutput, StartAt, Topic};
+use millrace_model::{Message, message};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub struct QueryReport {
     /// Its steps and its notes.
     pub shown: PlannedQuery,
     /// Its warnings, each with its place in the file.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
     /// The config of its first step.
     pub config: String,
 }
@@ -87,7 +88,7 @@ impl Plan {
         let mut problems = Vec::new();
         for (command, place) in changes {
             let (next, answer) = tried.apply(tried.index() + 1, &command);
-            problems.extend(answer.err().map(|error| place.problem(error.to_string())));
+            problems.extend(answer.err().map(|error| place.problem(error)));
             *tried = next;
         }
         problems
@@ -99,22 +100,22 @@ impl Plan {
     }
 }
 
-fn warnings_if_kept(topic: &str, old: &Query, new: &Query) -> Vec<String> {
+fn warnings_if_kept(topic: &str, old: &Query, new: &Query) -> Vec<Message> {
     let mut warnings = Vec::new();
     if new.is_updating && last_steps(old) != last_steps(new) {
-        warnings.push(format!(
+        warnings.push(message!(
             "each row of {topic} keeps its old columns and values until its key changes; to compute all anew from \
              what the sources still have, run `millrace plugin reset {topic} --to beginning`"
         ));
     }
     if old.time.is_some() && old.time != new.time {
-        warnings.push(format!(
+        warnings.push(message!(
             "the query of {topic} has new settings for time, so it forgets the pauses of its sources; a reset can then \
              include records that were late"
         ));
     }
     if old.from != new.from {
-        warnings.push(format!(
+        warnings.push(message!(
             "the query of {topic} continues at its offsets, whatever `from` is; `millrace plugin reset` moves it"
         ));
     }
@@ -154,18 +155,18 @@ fn report_of_change(DesiredQuery { query, report, .. }: &DesiredQuery, existing:
         (Some(false), is_updating) => {
             notes.push(format!("the state is rebuilt: the query reads what its sources still have, from {start}"));
             warnings.push(match is_updating {
-                true => format!(
+                true => message!(
                     "the query of {topic} starts over, so each of its rows gets a tombstone before the new results \
                      come, and records that its sources have deleted no longer count"
                 ),
-                false => format!(
+                false => message!(
                     "the query of {topic} starts over and its earlier results stay, so a record that it reads again has a \
                      result twice; to avoid that, delete {topic} first, or set from = \"now\" in [query]"
                 ),
             });
         }
         (None, true) if existing.is_some() => {
-            warnings.push(format!("the query replaces all that {topic} has now: each of its keys gets a tombstone"));
+            warnings.push(message!("the query replaces all that {topic} has now: each of its keys gets a tombstone"));
         }
         (None, _) => {}
     }

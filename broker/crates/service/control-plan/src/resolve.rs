@@ -8,6 +8,7 @@ use millrace_config::{Problem, Problems};
 use millrace_files::Located;
 use millrace_files::topic::{Component, PluginUse, TopicFile};
 use millrace_metadata::{Attachment, Follow, Image, Limits, Overrides, Plugin, PluginReference};
+use millrace_model::{Message, message};
 use millrace_secrets::withheld;
 
 /// The beginning of the version of a component from a file.
@@ -82,7 +83,7 @@ pub fn resolved(
     builtins: &[Builtin],
 ) -> Result<(Attachment, Option<Plugin>), Problem> {
     if plugin.query.is_some() {
-        let reason = "this command cannot plan the query; try it with `millrace plugin test`";
+        let reason = message!("this command cannot plan the query; try it with `millrace plugin test`");
         return Err(plugin.component.place.problem(reason));
     }
     let (mut reference, register) = match kept_built_in(plugin, present, image) {
@@ -101,12 +102,13 @@ pub fn resolved(
     if millrace_secrets::is_query_step(&attachment.config) {
         return Ok((attachment, register));
     }
-    withheld::restore(&mut attachment, earlier, present).map_err(|reason| plugin.config.place.problem(reason))?;
+    withheld::restore(&mut attachment, earlier, present)
+        .map_err(|reason| plugin.config.place.problem(Message::own(reason.to_string())))?;
     // A stored reference stays, and counts as text.
     if millrace_secrets::has_unknown_provider(&attachment.config)
         && present.iter().all(|stored| stored.config != attachment.config)
     {
-        return Err(plugin.config.place.problem(millrace_secrets::UNKNOWN_PROVIDER));
+        return Err(plugin.config.place.problem(Message::from(millrace_secrets::UNKNOWN_PROVIDER)));
     }
     Ok((attachment, register))
 }
@@ -155,8 +157,8 @@ pub fn component(
             let found = found.or_else(|reason| successor(image, builtins, name, version.as_deref()).ok_or(reason));
             return Ok((found.map_err(|reason| place.problem(reason))?.reference(), None));
         }
-        Component::File(path) => (path.clone(), format!("the component {path} was not uploaded")),
-        Component::Oci(reference) => (reference.to_string(), reference.not_pulled()),
+        Component::File(path) => (path.clone(), message!("the component {path} was not uploaded")),
+        Component::Oci(reference) => (reference.to_string(), Message::own(reference.not_pulled())),
     };
     let upload = uploads.iter().find(|upload| upload.file == place.file && upload.path == path);
     let upload = upload.ok_or_else(|| place.problem(missing))?;

@@ -9,8 +9,10 @@ use super::resolve::FILE_VERSION;
 use super::{Differences, Plan, links, state_loss, successors, warnings};
 use millrace_config::builtin::Builtin;
 use millrace_metadata::{ApplyError, Attachment, Command, Image, LinkError, Topic, is_merged, topic_of_file};
+use millrace_model::own_words;
 
 /// The reason why the plugins of a topic cannot be rolled back.
+#[own_words]
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum RollbackError {

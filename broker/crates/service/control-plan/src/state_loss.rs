@@ -11,12 +11,13 @@ use millrace_api::{Hazard, HazardKind};
 use millrace_config::builtin::{Builtin, runs_first_party};
 use millrace_config::units;
 use millrace_metadata::{Attachment, Follow, Image, is_merged, topic_of_file};
+use millrace_model::{Message, message};
 use millrace_plugin_host::zone_rules;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Returns the warnings about the aggregates of topic files whose inputs do not fit them.
-pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
+pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<Message> {
     let files: BTreeSet<&str> = desired.iter().map(|topic| topic_of_file(&topic.file.name.value)).collect();
     let mut warnings = Vec::new();
     for file in files {
@@ -29,7 +30,7 @@ pub(super) fn of_files(desired: &[Desired], before: &Image, after: &Image, built
 }
 
 /// Returns the warnings about the aggregates that have other inputs after a rollback.
-pub(super) fn of_rollback(topic: &str, before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<String> {
+pub(super) fn of_rollback(topic: &str, before: &Image, after: &Image, builtins: &[Builtin]) -> Vec<Message> {
     let file = topic_of_file(topic);
     changed_inputs(&steps(before, file, builtins), &steps(after, file, builtins))
 }
@@ -57,7 +58,7 @@ pub(super) fn lost(
             let successor = step.successor(&added);
             (loss(step, successor, can_roll_back), successor.is_some_and(|new| new.is_named_unlike(step)))
         } else if since(before, step) != since(after, step) {
-            (format!("{} starts over, and loses its state", step.subject()), true)
+            (message!("{} starts over, and loses its state", step.subject()), true)
         } else if let Some(misfit) = step.within(&new).and_then(|kept| misfit(step, kept)) {
             (misfit.text, !misfit.is_omitted)
         } else {
@@ -114,7 +115,7 @@ fn steps<'a>(image: &'a Image, file: &str, builtins: &[Builtin]) -> Vec<FileStep
 }
 
 /// Compares the aggregates of one file that keep their states.
-fn changed_inputs(old: &[FileStep<'_>], new: &[FileStep<'_>]) -> Vec<String> {
+fn changed_inputs(old: &[FileStep<'_>], new: &[FileStep<'_>]) -> Vec<Message> {
     let mut warnings = Vec::new();
     for &step in old.iter().filter(|step| step.has_state()) {
         if let Some(kept) = step.within(new).filter(|kept| kept.has_state()) {
@@ -125,45 +126,45 @@ fn changed_inputs(old: &[FileStep<'_>], new: &[FileStep<'_>]) -> Vec<String> {
 }
 
 /// Returns a warning for each topic that an aggregate with a state gains, loses or gets in another way.
-fn other_inputs(old: FileStep<'_>, new: FileStep<'_>) -> Vec<String> {
+fn other_inputs(old: FileStep<'_>, new: FileStep<'_>) -> Vec<Message> {
     let inputs = old.follow.open_inputs().chain(new.follow.open_inputs());
     let topics: BTreeSet<&str> = inputs.map(|it| it.topic.as_str()).collect();
     let warning = |topic: &str| {
         let is_broadcast =
             |step: FileStep<'_>| step.follow.open_inputs().find(|it| it.topic == topic).map(|it| it.broadcast);
         let change = match (is_broadcast(old), is_broadcast(new)) {
-            (Some(_), None) => format!("no longer reads {topic}, but keeps what it has stored of its records"),
+            (Some(_), None) => message!("no longer reads {topic}, but keeps what it has stored of its records"),
             (None, Some(_)) => {
-                format!("reads {topic} beginning at `from`, so records that it has had before count twice")
+                message!("reads {topic} beginning at `from`, so records that it has had before count twice")
             }
             (was, is) if was == is => return None,
-            _ => format!("has the earlier records of {topic} in other partitions than it now expects"),
+            _ => message!("has the earlier records of {topic} in other partitions than it now expects"),
         };
-        Some(format!("{} {change}; to start with an empty state, give it another name", old.subject()))
+        Some(message!("{} {change}; to start with an empty state, give it another name", old.subject()))
     };
     topics.into_iter().filter(|topic| *topic != topic_of_file(old.topic)).filter_map(warning).collect()
 }
 
 /// Returns the warning about an aggregate whose state no plugin takes over.
-fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool) -> String {
+fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool) -> Message {
     let name = &old.follow.name;
     let topic = old.topic;
-    let empty = "starts with an empty state, which it rebuilds only from records that it reads again";
+    let empty = message!("starts with an empty state, which it rebuilds only from records that it reads again");
     let is_internal = topic != topic_of_file(topic);
     let reason = match successor {
-        None => "it is removed; to prevent that, keep it attached".to_owned(),
+        None => "it is removed; to prevent that, keep it attached".into(),
         Some(new) if new.topic == topic || is_internal && is_merged(new.topic) && new.follow.name != *name => {
-            format!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
+            message!("it is renamed to {} and {empty}; to prevent that, write name = \"{name}\"", new.follow.name)
         }
-        Some(new) if is_merged(new.topic) && !is_internal && new.follow.inputs.is_empty() => format!(
+        Some(new) if is_merged(new.topic) && !is_internal && new.follow.inputs.is_empty() => message!(
             "a step before it may change keys, so it reads {} and {empty}; if those steps change no keys, give them \
              `repartition = false`",
             new.topic
         ),
         Some(new) if is_merged(topic) => {
-            format!("it reads {} instead of {topic} and {empty}; to prevent that, give it `partitions`", new.topic)
+            message!("it reads {} instead of {topic} and {empty}; to prevent that, give it `partitions`", new.topic)
         }
-        Some(new) => format!(
+        Some(new) => message!(
             "it reads {} instead of {topic} and {empty}; to prevent that, do not add, remove or rename steps before it",
             new.topic
         ),
@@ -174,9 +175,14 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
         }
         None => ("", ""),
     };
-    let warning = format!("{} loses its state{windows}, because {reason}{closing}", old.subject());
+    let warning = message!(
+        "{} loses its state{windows}, because {reason}{closing}",
+        old.subject(),
+        windows = Message::from(windows),
+        closing = Message::from(closing)
+    );
     if can_roll_back {
-        format!("{warning}; afterwards, `millrace plugin rollback {topic}` can bring it back")
+        message!("{warning}; afterwards, `millrace plugin rollback {topic}` can bring it back")
     } else {
         warning
     }
@@ -184,7 +190,7 @@ fn loss(old: FileStep<'_>, successor: Option<FileStep<'_>>, can_roll_back: bool)
 
 /// A state that an aggregate keeps and cannot use as before.
 struct Misfit {
-    text: String,
+    text: Message,
     /// True if the config leaves out a key on which the state depends.
     is_omitted: bool,
 }
@@ -194,7 +200,7 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<Misfit> {
     let plugin = old.attachment.plugin.name.as_str();
     if old.is_other_plugin(new) {
         let other = &new.attachment.plugin.name;
-        let text = format!(
+        let text = message!(
             "{subject} becomes {other}, which gets the state of {plugin} and may misread it; to start with an empty \
              state, give it another name"
         );
@@ -207,15 +213,15 @@ fn misfit(old: FileStep<'_>, new: FileStep<'_>) -> Option<Misfit> {
     let (consequence, is_omitted) = if old.windows().zip(new.windows()).is_some_and(|(old, new)| old != new) {
         let consequence = "has open windows that do not fit its new `window`, so they may close with a part of their \
                            records, and the first new windows may lack earlier records";
-        (consequence.to_owned(), loses("window"))
+        (Message::from(consequence), loses("window"))
     } else {
         let traits = new.attachment.traits();
         let is_changed = |setting: &(String, Option<String>)| !old.agrees_on(setting, new);
         let broken = traits.state_rules.iter().find(|rule| rule.settings.iter().any(is_changed))?;
         let mut settings = traits.state_rules.iter().flat_map(|rule| &rule.settings);
-        (broken.consequence.clone(), settings.any(|setting| is_changed(setting) && loses(&setting.0)))
+        (broken.consequence.clone().into(), settings.any(|setting| is_changed(setting) && loses(&setting.0)))
     };
-    let text = format!(
+    let text = message!(
         "{subject} {consequence}; to keep the results exact, give the new config to a second plugin with another name \
          and output"
     );
@@ -243,8 +249,8 @@ impl<'a> FileStep<'a> {
         self.follow.name != earlier.follow.name && self.follow.name != self.attachment.plugin.name
     }
 
-    fn subject(self) -> String {
-        format!("the plugin {} of {}", self.follow.name, topic_of_file(self.topic))
+    fn subject(self) -> Message {
+        message!("the plugin {} of {}", self.follow.name, topic_of_file(self.topic))
     }
 
     /// Returns the step with the same topic and name, which has the same offsets and state.

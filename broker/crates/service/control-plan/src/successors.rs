@@ -8,6 +8,7 @@ use super::links::internal_output;
 use millrace_metadata::{
     Attachment, Command, Follow, Image, Input, Predecessor, Topic, chains, is_merged, topic_of_file,
 };
+use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 
 /// Maximum number of internal topics through which a record is followed.
@@ -83,7 +84,7 @@ fn present<'a>(topic: &'a Topic, name: &str) -> Option<&'a Follow> {
 
 /// Returns the commands that end the copies for the aggregates which their files no longer have, each with a warning. Those process the rest of
 /// their internal topics.
-pub(super) fn close_inputs(desired: &[Desired], image: &Image) -> Vec<(Command, String)> {
+pub(super) fn close_inputs(desired: &[Desired], image: &Image) -> Vec<(Command, Message)> {
     let is_desired = |name: &str| desired.iter().any(|it| it.file.name.value == name);
     let internal = image.topics().filter(|it| is_merged(&it.name) && !is_desired(&it.name));
     let left = internal.filter(|topic| is_desired(topic_of_file(&topic.name)));
@@ -91,13 +92,14 @@ pub(super) fn close_inputs(desired: &[Desired], image: &Image) -> Vec<(Command, 
 }
 
 /// Returns the command that ends the copies into a merged topic, with a warning, unless it has none.
-pub(super) fn close_topic(topic: &Topic) -> Option<(Command, String)> {
+pub(super) fn close_topic(topic: &Topic) -> Option<(Command, Message)> {
     let (_, reader) = topic.followers().find(|(_, follow)| follow.open_inputs().next().is_some())?;
     let mut attachments = topic.attachments.clone();
     let inputs = attachments.iter_mut().filter_map(|it| it.follow.as_mut()).flat_map(|it| &mut it.inputs);
     inputs.for_each(|input: &mut Input| input.closed = true);
     let name = &reader.name;
     let internal = &topic.name;
-    let warning = format!("{name} still processes the rest of {internal}; then use `millrace topic delete {internal}`");
+    let warning =
+        message!("{name} still processes the rest of {internal}; then use `millrace topic delete {internal}`");
     Some((Command::SetAttachments { topic: topic.id, attachments }, warning))
 }

@@ -11,7 +11,11 @@ use millrace_files::topic::{SourceFile, parse_all, parse_each, with_internal_top
 use millrace_metadata::{
     BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin, Property, StateRule, Traits,
 };
-use millrace_model::{NodeId, SystemRandom};
+use millrace_model::{Message, NodeId, SystemRandom};
+
+fn lines(messages: impl IntoIterator<Item = Message>) -> String {
+    Message::join(messages, "\n").to_string()
+}
 
 /// Plans topic files for a cluster without topics. Returns the problems.
 fn problems(files: &[(&str, &str)]) -> String {
@@ -110,7 +114,7 @@ fn warnings_of(old: &str, new: &str) -> String {
 
 fn consequences(image: &Image, plan: &Plan, origin: Origin) -> String {
     let lost = state_loss::lost("in", image, &plan.applied_to(image), builtins(), origin);
-    Vec::from_iter(lost.into_iter().map(|(hazard, _)| hazard.text).chain(plan.warnings.clone())).join("\n")
+    lines(lost.into_iter().map(|(hazard, _)| hazard.text).chain(plan.warnings.clone()))
 }
 
 /// Returns the table of a plugin at the follow stage.
@@ -200,7 +204,7 @@ fn the_example_is_valid() {
         ("orders-large.toml", include_str!("../../../../../examples/follow/orders-large.toml")),
         ("orders-small.toml", include_str!("../../../../../examples/follow/orders-small.toml")),
     ];
-    assert_eq!(plan_of(&cluster(), &files).unwrap().warnings.join("\n"), "");
+    assert_eq!(lines(plan_of(&cluster(), &files).unwrap().warnings), "");
 }
 
 #[test]
@@ -226,7 +230,7 @@ fn a_sequence_a_merge_and_a_shared_dead_letter_topic_get_no_warning() {
     let a = format!("{}{letters}{mask}{letters}", topic("a", &["b"]));
     let [b, out, dead] = [topic("b", &["out"]), topic("out", &[]), topic("letters", &[])];
     let plan = plan_of(&cluster(), &[("a", &a), ("b", &b), ("out", &out), ("letters", &dead)]);
-    assert_eq!(plan.unwrap().warnings.join("\n"), "");
+    assert_eq!(lines(plan.unwrap().warnings), "");
 }
 
 /// Returns a count-by-window with this content of its table `window`.

@@ -4,10 +4,11 @@
 //! records of several upstream partitions in the order of their arrival, and so has a copy of it.
 
 use millrace_metadata::{Follow, Image, Property, REPARTITION_PREFIX, Topic, is_merged, topic_of_file};
+use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 
 /// Returns a warning for each aggregate that gets unsorted records, if it is new or changed, or if its records were sorted before.
-pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
+pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<Message> {
     let mut warnings = Vec::new();
     for topic in after.topics() {
         for (attachment, follow) in topic.followers() {
@@ -23,23 +24,23 @@ pub(super) fn of_aggregates(before: &Image, after: &Image) -> Vec<String> {
     warnings
 }
 
-fn warning(image: &Image, topic: &Topic, aggregate: &Follow, source: &str) -> String {
+fn warning(image: &Image, topic: &Topic, aggregate: &Follow, source: &str) -> Message {
     let name = &aggregate.name;
     let file = topic_of_file(&topic.name);
     let writers = writers(image, source);
     let names: Vec<_> =
-        writers.iter().map(|(from, it)| format!("{} of {}", it.name, topic_of_file(&from.name))).collect();
+        writers.iter().map(|(from, it)| message!("{} of {}", it.name, topic_of_file(&from.name))).collect();
     let way_out = match names.as_slice() {
         _ if source.starts_with(REPARTITION_PREFIX) => {
-            format!("give each plugin that reads {source} another `name`, with which it starts over")
+            message!("give each plugin that reads {source} another `name`, with which it starts over")
         }
-        [writer] => format!("make {name} a later step in the chain of {writer}, and give it `partitions`"),
-        _ => format!("give each of these plugins an output of its own, and name those in the `inputs` of {name}"),
+        [writer] => message!("make {name} a later step in the chain of {writer}, and give it `partitions`"),
+        _ => message!("give each of these plugins an output of its own, and name those in the `inputs` of {name}"),
     };
-    format!(
+    message!(
         "{name} of {file} can give different results for the same records if their order matters to it, because {source} \
          has the records from {} in the order of their arrival, not of their times; to have them sorted, {way_out}",
-        names.join(" and ")
+        Message::join(&names, " and ")
     )
 }
 

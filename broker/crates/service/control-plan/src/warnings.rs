@@ -7,11 +7,11 @@ use millrace_metadata::{
     Attachment, Command, Conflict, DELETE_ON_DISABLE, DependentPart, Follow, Image, Property, REMOTE_STORAGE, Stage,
     Topic, topic_of_file,
 };
-use millrace_model::Message;
+use millrace_model::{Message, message};
 use std::collections::BTreeMap;
 
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
-pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<String> {
+pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<Message> {
     let is_new = |one: &&Attachment| existing.is_none_or(|topic| !topic.attachments.contains(one));
     let new = planned.attachments.iter().filter(is_new);
     let of_one =
@@ -37,10 +37,10 @@ pub fn stopped_dependents(image: &Image, command: &Command) -> Vec<Message> {
 }
 
 /// Returns a warning for each overridden plugin at the follow stage that runs again.
-fn resumed(existing: &Topic, planned: &Topic) -> Vec<String> {
+fn resumed(existing: &Topic, planned: &Topic) -> Vec<Message> {
     let file = topic_of_file(&planned.name);
     let warnings = existing.stops.iter().filter_map(|stop| match &stop.part {
-        DependentPart::Step(name) if planned.followed_since.contains_key(name) => Some(format!(
+        DependentPart::Step(name) if planned.followed_since.contains_key(name) => Some(message!(
             "{name} of {file} has stopped, because {}; it continues at its offsets, and its state and its results keep what \
              it has read before; to start over, run `millrace plugin reset {file} --name {name} --to beginning`",
             stop.cause
@@ -51,12 +51,12 @@ fn resumed(existing: &Topic, planned: &Topic) -> Vec<String> {
 }
 
 /// Returns the warning for adding partitions to a topic with an Iceberg table. Only its catalog knows whether the table has a key.
-pub fn reordered_rows(topic: &Topic, image: &Image) -> Option<String> {
+pub fn reordered_rows(topic: &Topic, image: &Image) -> Option<Message> {
     let sinks = image.connectors().filter(|it| it.spec.plugin.is_iceberg());
     let mut may_update = sinks.filter(|it| it.spec.settings.get("mode").is_none_or(|mode| mode != "append"));
     let with_views = || image.topics().filter(|it| image.source(it).id == topic.id);
     may_update.any(|sink| with_views().any(|it| is_sink_of(sink, &it.name))).then(|| {
-        format!(
+        message!(
             "if an Iceberg table of {} has a key, an older record in one partition can replace a newer row from \
              another; stop the producers until the table has no lag, and do not fill it anew from the older records",
             topic.name
@@ -65,11 +65,11 @@ pub fn reordered_rows(topic: &Topic, image: &Image) -> Option<String> {
 }
 
 /// Returns the warning for configs with which a topic deletes the records that only the bucket has.
-pub fn lost_history(topic: &Topic, configs: &BTreeMap<String, String>, image: &Image) -> Option<String> {
+pub fn lost_history(topic: &Topic, configs: &BTreeMap<String, String>, image: &Image) -> Option<Message> {
     let is_set = |key: &str| configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     let has_history = || topic.numbered().any(|(index, _)| image.archive(topic.at(index)).has_history);
     (!is_set(REMOTE_STORAGE) && is_set(DELETE_ON_DISABLE) && has_history()).then(|| {
-        format!(
+        message!(
             "with {DELETE_ON_DISABLE}, {name} deletes all records that are only in the bucket: those before the first local \
              offsets in `millrace topic describe {name}`; to keep them and stop tiering new records, set \
              {REMOTE_STORAGE}=true and remote.log.copy.disable=true instead",
@@ -79,15 +79,16 @@ pub fn lost_history(topic: &Topic, configs: &BTreeMap<String, String>, image: &I
 }
 
 /// Returns a warning for each chain whose steps have had offsets of their own.
-fn joined_chains(existing: &Topic, planned: &Topic) -> Vec<String> {
+fn joined_chains(existing: &Topic, planned: &Topic) -> Vec<Message> {
     let of_chain = |chain: Vec<&Attachment>| {
         let steps = chain.into_iter().filter_map(|step| step.follow.as_ref());
         let known = Vec::from_iter(steps.filter(|step| existing.followed_since.contains_key(&step.name)));
         let main = &known.iter().find(|step| step.state_bytes.is_some()).or(known.last())?.name;
         let other = known.iter().find(|step| !existing.chain_of(main).iter().any(|it| it.is_step(&step.name)))?;
-        Some(format!(
+        Some(message!(
             "{} and {main} of {} have read the topic independently; as one chain they continue at the offsets of {main}",
-            other.name, planned.name
+            other.name,
+            planned.name
         ))
     };
     planned.chains().into_iter().filter_map(of_chain).collect()
@@ -104,7 +105,7 @@ struct Writer<'a> {
 /// Returns a warning for each plugin that has an output in common with an earlier plugin of its file, if one of the two
 /// is new or changed. Such a file reads like a sequence of steps, but is none. Plugins of different files are not
 /// compared, because they merge different records.
-pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<String> {
+pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<Message> {
     let mut by_output = BTreeMap::<(&str, &str), Vec<Writer<'_>>>::new();
     for Desired { file, attachments, .. } in desired {
         let topic = file.name.value.as_str();
@@ -125,18 +126,18 @@ pub(super) fn of_shared_outputs(desired: &[Desired], before: &Image) -> Vec<Stri
             let first = earlier.name;
             let line = earlier.place.line;
             let second = later.name;
-            let reason = format!(
+            let reason = message!(
                 "{first} (line {line}) and {second} both write to {output}, but do not get each other's results, so \
                  what one of them masks or drops can still arrive there through the other; to run them in sequence, \
                  remove `outputs` from {first}, and put {second} directly after it"
             );
-            warnings.push(later.place.problem(reason).to_string());
+            warnings.push(later.place.problem(reason).message());
         }
     }
     warnings
 }
 
-fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
+fn dead_letters(attachment: &Attachment, image: &Image) -> Option<Message> {
     let topic = image.topic(attachment.dead_letters()?)?;
     let reason = if attachment.outputs.contains(&topic.name) {
         "is also an output, so its consumers get records that the plugin has not handled"
@@ -145,19 +146,19 @@ fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("the dead-letter topic {} {reason}", topic.name))
+    Some(message!("the dead-letter topic {} {reason}", topic.name, reason = Message::from(reason)))
 }
 
 /// Returns a warning if a filter or a router copies from a compacted topic to another one without retracting. The metadata does not have the
 /// kind of a plugin, so this knows only routers with several outputs, and plugins that describe themselves.
-fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Option<String> {
+fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Option<Message> {
     let follow = attachment.follow.as_ref().filter(|follow| !follow.retracts)?;
     let is_filter = attachment.has(Property::Selects) && attachment.has(Property::KeepsValues);
     let selects = attachment.outputs.len() > 1 || is_filter;
     let is_compacted = |topic: &Topic| topic.has_policy("compact") == Some(true);
     let output = attachment.outputs.iter().find(|name| image.topic(name).is_some_and(|topic| is_compacted(topic)))?;
     (selects && is_compacted(source)).then(|| {
-        format!(
+        message!(
             "if {} does not write the new value of a key of {} to {output}, the old value stays there; `retract = true` deletes it",
             follow.name, source.name
         )
@@ -165,38 +166,38 @@ fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Op
 }
 
 /// Returns the warning that a plugin has for compacted topics, if it reads one.
-fn own_warning(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<String> {
+fn own_warning(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<Message> {
     let is_table = attachment.stage != Stage::Produce && image.source(topic).has_policy("compact") == Some(true);
     let warning = attachment.traits().table_warning.clone().filter(|_| is_table)?;
-    Some(format!("{} reads the compacted topic {}: {warning}", attachment.plugin.name, image.source(topic).name))
+    Some(message!("{} reads the compacted topic {}: {warning}", attachment.plugin.name, image.source(topic).name))
 }
 
 /// Returns a warning if a plugin at the follow stage leaves an internal topic behind, or if its new start has no effect.
-fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Image) -> Option<String> {
+fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Image) -> Option<Message> {
     let topic = &planned.name;
     let name = &old.name;
     let new = planned.followers().find(|(_, new)| new.name == old.name);
     if let Some(internal) = links::internal_output(attachment).filter(|name| image.topic(name).is_some())
         && !successors::in_use(image, topic_of_file(topic)).contains(internal.as_str())
     {
-        return Some(format!(
+        return Some(message!(
             "the plugin after {name} still processes the rest of {internal}; then use `millrace topic delete {internal}`"
         ));
     }
     new.filter(|(_, new)| new.from != old.from).map(|_| {
-        format!("{name} continues at its offsets in {topic}, whatever `from` is; `millrace plugin reset` moves it")
+        message!("{name} continues at its offsets in {topic}, whatever `from` is; `millrace plugin reset` moves it")
     })
 }
 
 /// Returns a warning if a topic gets more partitions while an aggregate continues with its state.
-fn moved_keys(existing: &Topic, planned: &Topic) -> Option<String> {
+fn moved_keys(existing: &Topic, planned: &Topic) -> Option<Message> {
     let continues =
         |follow: &Follow| follow.state_bytes.is_some() && existing.followed_since.contains_key(&follow.name);
     let names: Vec<_> = planned.followers().filter(|(_, it)| continues(it)).map(|(_, it)| it.name.as_str()).collect();
     (planned.partitions.len() > existing.partitions.len() && !names.is_empty()).then(|| {
         let topic = &existing.name;
         let names = names.join(", ");
-        format!(
+        message!(
             "with more partitions, producers send keys of {topic} to partitions in which {names} has no state for them"
         )
     })

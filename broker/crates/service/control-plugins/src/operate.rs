@@ -13,7 +13,7 @@ use millrace_control_plan::impact::Counter;
 use millrace_control_plan::{FileGuard, Plan, Rollback, check_version};
 use millrace_files::topic::parse_each;
 use millrace_metadata::{Command, Follow, FollowAction, Image, Stage, StartAt, Topic};
-use millrace_model::{IntoOrdered as _, TopicId, message};
+use millrace_model::{IntoOrdered as _, Message, TopicId, message};
 use millrace_plugin_types::ShadowReport;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl PluginService {
     ) -> Result<(), ControlError> {
         self.guard.authorize_topic(caller, Operation::Alter, topic)?;
         let (topic, image) = (self.metadata.topic(topic)?, self.metadata.image());
-        require_revision(expected, &revision_of(&topic), &format!("the pipeline of {}", topic.name))?;
+        require_revision(expected, &revision_of(&topic), &message!("the pipeline of {}", topic.name))?;
         let changed =
             || self.guard.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
         if let Some(command) = self.query_command(caller, (&topic, name), action)? {
@@ -96,12 +96,12 @@ impl PluginService {
     /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
     pub async fn roll_back(&self, caller: &Caller, name: &str, expect: Option<&str>) -> Result<Plan, ControlError> {
         self.guard.authorize_topic(caller, Operation::AlterConfigs, name)?;
-        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
+        let refused = |reason: Message| ControlError::Rollback { topic: name.to_owned(), reason };
         let checked = self.authorize_rollback(caller, name, &self.metadata.image())?;
         // Compiling can take minutes. Other changes do not wait for it.
         for topic in &checked.topics {
             for attachment in &topic.previous_attachments {
-                self.store.check(&topic.name, attachment).await.map_err(|error| refused(error.to_string()))?;
+                self.store.check(&topic.name, attachment).await.map_err(|error| refused(Message::of(&error)))?;
                 share(&*self.store, [attachment.plugin.hash].into()).await?;
                 let started = self.store.check_elsewhere(&topic.name, attachment).await;
                 started.map_err(|error| ControlError::DoesNotStart { topic: topic.name.clone(), error })?;
@@ -111,7 +111,7 @@ impl PluginService {
         let image = self.metadata.image();
         let rollback = self.authorize_rollback(caller, name, &image)?;
         if !rollback.is_like(&checked) {
-            return Err(refused("somebody has changed them in the meantime".to_owned()));
+            return Err(refused("somebody has changed them in the meantime".into()));
         }
         let plan = self.plan_rollback(caller, (name, &rollback), &image).await?;
         check_version(expect, &plan.version(&image))?;
@@ -132,7 +132,7 @@ impl PluginService {
     ) -> Result<Rollback, ControlError> {
         let named = image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?;
         let mut rollback = Rollback::of(named, image)
-            .map_err(|error| ControlError::Rollback { topic: name.to_owned(), reason: error.to_string() })?;
+            .map_err(|error| ControlError::Rollback { topic: name.to_owned(), reason: Message::of(&error) })?;
         for Topic { name, previous_attachments, .. } in &mut rollback.topics {
             let topics = (name.as_str(), rights::input(image, name));
             FileGuard(&self.guard).authorize_attachments(caller, image, topics, previous_attachments)?;
@@ -147,12 +147,12 @@ impl PluginService {
         (name, rollback): (&str, &Rollback),
         image: &Image,
     ) -> Result<Plan, ControlError> {
-        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let mut plan = rollback.plan(image, self.builtins).map_err(|error| refused(error.to_string()))?;
+        let refused = |reason: Message| ControlError::Rollback { topic: name.to_owned(), reason };
+        let mut plan = rollback.plan(image, self.builtins).map_err(|error| refused(Message::of(&error)))?;
         FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
         let Some(io) = &self.io else { return Ok(plan) };
         for topic in &rollback.topics {
-            let unknown = |reason| refused(format!("their offsets cannot be read now, so try again: {reason}"));
+            let unknown = |reason| refused(message!("their offsets cannot be read now, so try again: {reason}"));
             plan.commands.extend(Counter::new(io, image).continuations(topic).await.map_err(unknown)?);
         }
         Ok(plan)

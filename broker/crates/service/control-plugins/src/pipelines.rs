@@ -12,6 +12,7 @@ use millrace_control::ControlError;
 use millrace_control::requests::refusal;
 use millrace_control::rollout::in_force;
 use millrace_metadata::{Attachment, Command, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, topic_of_file};
+use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 
 fn is_internal(topic: &str) -> bool {
@@ -97,7 +98,7 @@ impl PluginService {
             self.authorize_reset(caller, source.topic, source.name, to)?;
         }
         if sources.len() > 1 && matches!(to, StartAt::Offset(_)) {
-            let reason = format!(
+            let reason = message!(
                 "the pipeline of {name} reads several topics, and an offset is a place in one; reset it to a time, to \
                  beginning or to now"
             );
@@ -113,10 +114,10 @@ impl PluginService {
         let running: Vec<TopicChain<'_>> =
             all.iter().copied().filter(|it| it.last.is_feed() || !it.is_paused()).collect();
         let resume: Vec<Command> = running.iter().map(|it| it.command(FollowAction::Resume)).collect();
-        let mut advice = "repeat the reset".to_owned();
+        let mut advice = message!("repeat the reset");
         for chain in running.iter().filter(|it| !it.last.is_feed()) {
             let file = topic_of_file(&chain.topic.name);
-            advice = format!("{advice}, then run `millrace plugin resume {file} --name {}`", chain.name);
+            advice = message!("{advice}, then run `millrace plugin resume {file} --name {}`", chain.name);
         }
         let topics: Vec<_> = all.iter().map(|it| it.topic.id).collect();
         let image = self.metadata.image();
@@ -125,11 +126,13 @@ impl PluginService {
         // found.
         for commands in [pause, reset, resume] {
             let failed = match self.metadata.propose(Command::All(commands)).await {
-                Ok(_) => in_force(&*self.metadata, &*self.store, topics.clone()).await.pop().map(|it| it.1.to_string()),
-                Err(error) => Some(error.to_string()),
+                Ok(_) => {
+                    in_force(&*self.metadata, &*self.store, topics.clone()).await.pop().map(|it| Message::of(&it.1))
+                }
+                Err(error) => Some(Message::of(&error)),
             };
             if let Some(reason) = failed {
-                let reason = format!("the reset has not ended, and its steps may be paused; {advice}: {reason}");
+                let reason = message!("the reset has not ended, and its steps may be paused; {advice}: {reason}");
                 return Err(refusal(ErrorKind::Conflict, reason));
             }
         }

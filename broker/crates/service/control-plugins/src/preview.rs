@@ -9,6 +9,7 @@ use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::{self, Counter, Deletions};
 use millrace_control_plan::{Hazards, Origin, Plan, promotion};
 use millrace_metadata::{Command, ConnectorChange, FollowAction, Topic};
+use millrace_model::Message;
 
 impl PluginService {
     /// Returns what a command would do.
@@ -45,13 +46,14 @@ impl PluginService {
                 // A topic that does not exist does not keep the command from deleting the others.
                 let topics: Vec<_> = names.iter().filter_map(|name| Some(image.topic(name)?.id)).collect();
                 if let Some((_, used)) = image.internal_topics_in_use(&topics).pop_first() {
-                    return Err(refusal(ErrorKind::Conflict, used.to_string()));
+                    return Err(refusal(ErrorKind::Conflict, Message::of(&used)));
                 }
-                let mut warnings = Vec::from_iter(names.iter().filter_map(|name| Some(topic(name).err()?.to_string())));
+                let mut warnings =
+                    Vec::from_iter(names.iter().filter_map(|name| Some(Message::of(&topic(name).err()?))));
                 if image.owned_incarnation().is_some() && !topics.is_empty() {
                     let stays = "the records stay in the bucket until its restore points expire; until then, `millrace \
                                  restore --topic NAME` brings a topic back";
-                    warnings.push(stays.to_owned());
+                    warnings.push(stays.into());
                 }
                 let delete = Command::DeleteTopics { topics };
                 Plan { warnings, ..only(self.guard.authorizer().overriding(&image, caller, delete, cascade, 0)) }
@@ -88,13 +90,12 @@ impl PluginService {
         plan.hazards = hazards.of(&plan.commands, Origin::Command).await;
         let version = of_rollback.or_else(|| Some(plan.version(&image)));
         for conflict in plan.commands.iter().flat_map(|command| image.stopped_by(command)) {
-            plan.messages.extend([conflict.dependent.message(), conflict.consequence()]);
             impacts.push(Impact {
-                subject: conflict.dependent.to_string(),
+                subject: conflict.dependent.message(),
                 repeated: Some(0),
                 skipped: None,
                 exact: false,
-                reason: conflict.consequence().to_string(),
+                reason: conflict.consequence(),
                 stops: true,
             });
         }

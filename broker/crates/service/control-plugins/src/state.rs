@@ -6,6 +6,7 @@ use millrace_api::{StateAnswer, StateEntry, StateQuery, as_json};
 use millrace_control::{ControlError, index, required};
 use millrace_follow::{IndexEntry, IndexKind};
 use millrace_metadata::{Image, Topic};
+use millrace_model::message;
 use std::sync::Arc;
 
 impl PluginService {
@@ -31,7 +32,7 @@ impl PluginService {
         self.guard.authorizer().audit_read_of(&image, caller, ("state", topic), RecordHolder::Topic(&changelog.name));
         let query = index::query_of(query, topic, changelog)?;
         let page = required(&self.indexes)?.read(changelog.id, IndexKind::Changelog, query).await;
-        let page = page.map_err(|error| index::failure(&format!("the state of {name}"), error))?;
+        let page = page.map_err(|error| index::failure(&message!("the state of {name}"), error))?;
         let shown = |entry: &IndexEntry| StateEntry {
             expires: entry.expires(),
             key: as_json(Some(&entry.key)),

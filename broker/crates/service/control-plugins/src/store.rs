@@ -13,6 +13,7 @@ use millrace_control::rollout::share;
 use millrace_control::{ControlError, required};
 use millrace_files::component::{PluginNameError, check_plugin_name, check_plugin_version};
 use millrace_metadata::{ApplyError, Command, ContentHash, Image, Plugin, PluginReference, Stage};
+use millrace_model::message;
 use millrace_plugins::Kind;
 use millrace_secrets::HIDDEN;
 use std::collections::BTreeSet;
@@ -51,7 +52,7 @@ impl PluginService {
         let hash = hash.ok_or_else(|| ControlError::UnknownPlugin(name.to_owned()))?;
         let asked = required(&self.plugins)?.help(hash).await;
         let (kind, help) =
-            asked.map_err(|error| ControlError::Unavailable(format!("{name} gives no help: {error}")))?;
+            asked.map_err(|error| ControlError::Unavailable(message!("{name} gives no help: {error}")))?;
         let stages = match kind {
             None => Vec::new(),
             Some(Kind::Router | Kind::Aggregate) => vec![Stage::Follow],
@@ -107,7 +108,7 @@ impl PluginService {
         let Some(plugins) = &self.plugins else { return Ok(Vec::new()) };
         let mut classes = plugins.java_classes(plugin).await.map_err(|failure| {
             let kind = if failure.retriable { ErrorKind::Unavailable } else { ErrorKind::InvalidComponent };
-            ControlError::Other { kind, reason: format!("{plugin}: {failure}") }
+            ControlError::Other { kind, reason: message!("{plugin}: {failure}") }
         })?;
         classes.retain(|class| is_free_class(class));
         if !classes.is_empty() {
@@ -135,7 +136,7 @@ impl PluginService {
         let image = self.metadata.image();
         let Some(stored) = image.plugin(name, version) else { return Err(ControlError::UnknownPlugin(plugin)) };
         let present = self.guard.visible_plugin(caller, &image, stored).revision;
-        require_revision(expected, &present, &format!("the plugin {plugin} or its use"))?;
+        require_revision(expected, &present, &message!("the plugin {plugin} or its use"))?;
         if is_contained(self.builtins, stored) {
             return Err(ControlError::PartOfMillrace(plugin));
         }

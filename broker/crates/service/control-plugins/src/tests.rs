@@ -70,7 +70,7 @@ async fn a_component_that_another_node_cannot_run_is_invalid_and_a_node_that_fai
         (PluginErrorKind::NotAPlugin, (422, ErrorKind::InvalidComponent)),
         (PluginErrorKind::Failed, (503, ErrorKind::Unavailable)),
     ] {
-        *port.store.elsewhere.lock().unwrap() = Err(PluginError { kind, reason: "node 2: no".to_owned() });
+        *port.store.elsewhere.lock().unwrap() = Err(PluginError { kind, reason: "node 2: no".into() });
         let (status, body) = port.push("mask", "1.0.0").await;
         let answer: ErrorAnswer = serde_json::from_str(&body).unwrap();
         assert_eq!((status, answer.kind), expected, "{body}");

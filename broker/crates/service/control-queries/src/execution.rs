@@ -4,6 +4,7 @@ use super::rows::ResultRows;
 use super::runner::{PlanRunner, RunnerOutput};
 use millrace_api::{ErrorKind, SqlProgress};
 use millrace_control::ControlError;
+use millrace_model::{Message, message};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::{Plugins, RecordOrigin};
 use std::time::Duration;
@@ -55,7 +56,7 @@ impl Execution {
             }
             // This comes first, because a step whose state is full would give the advice for a topic file.
             self.check_memory()?;
-            outcome.map_err(|error| ControlError::Other { kind: ErrorKind::Refused, reason: error.to_string() })?;
+            outcome.map_err(|error| ControlError::Other { kind: ErrorKind::Refused, reason: Message::of(&error) })?;
         }
         self.progress.absent_fields = self.runner.absent_fields();
         Ok(())
@@ -77,7 +78,7 @@ impl Execution {
         if self.progress.memory_bytes <= self.memory_limit {
             return Ok(());
         }
-        let reason = format!(
+        let reason = message!(
             "the query needs more than its {} MiB of memory; read a shorter time, select fewer rows or columns, give ORDER BY \
              a LIMIT, or define a topic by the query",
             self.memory_limit >> 20

@@ -11,7 +11,7 @@ use millrace_control_plan::Desired;
 use millrace_files::TopicFile;
 use millrace_files::query::GRACE;
 use millrace_metadata::{FaultPolicy, Image};
-use millrace_model::{IntoOrdered as _, Timestamp};
+use millrace_model::{IntoOrdered as _, Message, Timestamp};
 use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError, TaskInput};
 use sql_expr::plan::Stateful;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub(super) struct ParsedRequest {
 impl ParsedRequest {
     pub fn new(mut request: SqlRequest) -> Result<Self, ControlError> {
         let file = match request.bundle.as_ref().map(|bundle| bundle.files.as_slice()) {
-            Some([only]) => Some(TopicFile::parse(&only.file, &only.text)?),
+            Some([only]) => Some(TopicFile::parse(&only.file, &only.text).map_err(Problems::of_request)?),
             Some(_) => return Err(invalid("the bundle of a query has exactly one topic file")),
             None => None,
         };
@@ -125,7 +125,7 @@ impl ParsedRequest {
         let mut warnings: Vec<String> = plan.warnings.iter().map(ToString::to_string).collect();
         let request = &self.request;
         for (topic, columns) in &self.sources {
-            warnings.extend(columns.check(topic, plan).map_err(invalid)?);
+            warnings.extend(columns.check(topic, plan).map_err(|reason| invalid(Message::own(reason)))?);
         }
         let tables = self.tables().into_iter().filter(|_| request.from.or(request.until).is_some());
         warnings.extend(
@@ -178,7 +178,7 @@ fn describe_look_ups(plan: &mut Plan) {
 fn wrong(place: &str, key: &str, SqlError { line, column, message }: SqlError) -> ControlError {
     ControlError::Query(Problem {
         column,
-        ..FileLocation { file: place.to_owned(), line, key: key.to_owned() }.problem(message)
+        ..FileLocation { file: place.to_owned(), line, key: key.to_owned() }.problem(Message::own(message))
     })
 }
 

@@ -11,7 +11,7 @@ use millrace_access::Caller;
 use millrace_api::{ErrorKind, SqlEvent, SqlProgress, SqlRow};
 use millrace_control::ControlError;
 use millrace_control_records::{ReadLane, RecordService, SequentialReader, WriterCheck, panicked, pause};
-use millrace_model::{BoxError, PartitionId};
+use millrace_model::{BoxError, Message, PartitionId, message};
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::Plugins;
 use millrace_shares::Permit;
@@ -102,7 +102,7 @@ impl SqlQuery {
     async fn start(&mut self) -> Result<(), ControlError> {
         let PreparedQuery { plan, options, times, tables, lane, .. } = &self.prepared;
         let runner =
-            PlanRunner::start(&self.plugins, plan, options).await.map_err(|error| refused(error.to_string()))?;
+            PlanRunner::start(&self.plugins, plan, options).await.map_err(|error| refused(Message::of(&error)))?;
         for input in runner.inputs() {
             let has_events = steps_on(plan, &input.topic).any(|step| step.has_events);
             let is_table = tables.contains(&*input.topic);
@@ -144,7 +144,7 @@ impl SqlQuery {
         let mut progress = SqlProgress::default();
         self.readers.iter().for_each(|(_, reader)| reader.report(&mut progress));
         let cause = progress.waiting.map(|reason| format!(", because {reason}")).unwrap_or_default();
-        let reason = format!(
+        let reason = message!(
             "the query has not ended within its timeout of {limit:?}{cause}; read a shorter time, raise the timeout to at \
              most {} minutes, or define a topic by the query",
             LONGEST_TIME.as_secs() / 60
@@ -179,7 +179,7 @@ impl SqlQuery {
             match &execution.fault {
                 _ if execution.is_busy => self.compute(Execution::work).await?,
                 Some(fault) => {
-                    return Err(refused(format!(
+                    return Err(refused(message!(
                         "{fault}; change the query, or leave such records out with the fault policy `drop`"
                     )));
                 }
@@ -324,6 +324,6 @@ fn furthest_behind(readers: &[(PlanInput, SequentialReader)], runner: &PlanRunne
     unread.min().map(|(.., at, partition)| (at, partition))
 }
 
-fn refused(reason: String) -> ControlError {
+fn refused(reason: Message) -> ControlError {
     ControlError::Other { kind: ErrorKind::Refused, reason }
 }

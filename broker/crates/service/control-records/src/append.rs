@@ -11,7 +11,7 @@ use millrace_metadata::{Image, Topic};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::{HeaderSource, RecordParts, encoded_len};
-use millrace_model::{Batch, Offset, PartitionId, partition_of_key};
+use millrace_model::{Batch, Message, Offset, PartitionId, message, partition_of_key};
 use millrace_partition::RecordRejection;
 use millrace_protocol::ErrorCode;
 use millrace_topic_io::TopicIo;
@@ -38,7 +38,7 @@ pub(super) fn first_batch<'a>(
     let topic = writable(&image, topic)?;
     if key.map_or(0, <[u8]>::len).saturating_mul(values.len()) > KEY_BYTES {
         return Err(IngestError::Refused(
-            format!("the keys of the records have more than {KEY_BYTES} bytes together; post fewer at a time"),
+            message!("the keys of the records have more than {KEY_BYTES} bytes together; post fewer at a time"),
             Vec::new(),
         ));
     }
@@ -46,7 +46,7 @@ pub(super) fn first_batch<'a>(
         return Ok(values);
     }
     let settings = TopicSettings::of(topic, &io.broker_keys(&image));
-    let settings = settings.map_err(|error| IngestError::NotNow(error.to_string()))?;
+    let settings = settings.map_err(|error| IngestError::NotNow(Message::of(&error)))?;
     let room = usize::try_from(settings.max_message_bytes.min(settings.segment_bytes)).unwrap_or(usize::MAX);
     let sizes = (0..).zip(values).scan(HEADER_LEN, |size, (offset_delta, value)| {
         let value = Some(&**value);
@@ -76,7 +76,7 @@ pub(super) async fn ingest(
     let chosen =
         partition.unwrap_or_else(|| partition_of_key(key.unwrap_or(&io.random.u64().to_le_bytes()), partitions));
     let Some(at) = image.locate(&topic.name, PartitionId::new(chosen)) else {
-        let reason = format!("{} has no partition {chosen}; choose one from 0 to {}", topic.name, partitions - 1);
+        let reason = message!("{} has no partition {chosen}; choose one from 0 to {}", topic.name, partitions - 1);
         return Err(IngestError::NotFound(reason));
     };
     let count = records.len();
@@ -84,7 +84,7 @@ pub(super) async fn ingest(
     let now = io.clock.now();
     let appended = records.into_iter().try_for_each(|(value, headers)| batch.append(now, key, value, headers));
     let batch =
-        appended.and_then(|()| batch.build()).map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;
+        appended.and_then(|()| batch.build()).map_err(|error| IngestError::Refused(Message::of(&error), Vec::new()))?;
     let client = io.client.acting_for(caller);
     for _ in 0..ATTEMPTS.0 {
         let appended = append(io, &client, &PartitionRef::of(topic, at.partition), &batch).await?;
@@ -95,7 +95,7 @@ pub(super) async fn ingest(
         tokio::time::sleep(ATTEMPTS.1).await;
         writable(&io.cluster.image(), &topic.name)?;
     }
-    Err(explained(io, IngestError::NotNow(format!("partition {chosen} of {} has no leader", topic.name))).await)
+    Err(explained(io, IngestError::NotNow(message!("partition {chosen} of {} has no leader", topic.name))).await)
 }
 
 /// Adds the full disks that can have caused an error.
@@ -108,17 +108,21 @@ async fn explained(io: &TopicIo, mut error: IngestError) -> IngestError {
 
 /// Returns a topic to which clients may write.
 fn writable<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, IngestError> {
-    let missing =
-        |advice: &str| IngestError::NotFound(format!("there is no topic {name:.250} that accepts records; {advice}"));
+    let missing = |advice: &'static str| {
+        IngestError::NotFound(message!(
+            "there is no topic {name:.250} that accepts records; {advice}",
+            advice = Message::from(advice)
+        ))
+    };
     match image.topic(name) {
         None => Err(missing("create it with `millrace topic create`, or apply its topic file")),
         Some(_) if name.starts_with("__") => Err(missing("this one belongs to the broker, so choose another")),
         Some(view) if view.view_of.is_some() => Err(missing("this is a view, so post them to its source")),
-        Some(mirror) if mirror.is_mirror() => Err(IngestError::Closed(format!(
+        Some(mirror) if mirror.is_mirror() => Err(IngestError::Closed(message!(
             "{name} is a read-only mirror topic; post to its original, or make it writable with `millrace topic promote {name}`"
         ))),
         Some(results) if results.build.is_some() => {
-            Err(IngestError::Closed(format!("only its query writes to {name}; post to a source of that query")))
+            Err(IngestError::Closed(message!("only its query writes to {name}; post to a source of that query")))
         }
         Some(topic) => Ok(topic),
     }
@@ -137,33 +141,34 @@ async fn append(
         Err(error) => (&partition.topic, error),
     };
     let Some(response) = error.response() else {
-        return Err(explained(io, IngestError::Unavailable(error.to_string())).await);
+        return Err(explained(io, IngestError::Unavailable(Message::of(&error))).await);
     };
     // A leader that gives a reason names its disk if that is full.
+    // Kafka's port has rendered this message for the caller, for whom the client acts.
     let has_reason = response.message.is_some();
     let error = match response.code() {
         // The leader has not heard of the topic yet, or has deleted it.
         Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) => return Ok(None),
         // The topic is writable here, so one of the two nodes has not heard of a change yet.
-        Some(ErrorCode::InvalidRequest) => IngestError::NotNow(format!(
+        Some(ErrorCode::InvalidRequest) => IngestError::NotNow(message!(
             "the leader of {topic} treats it as a mirror topic, or as the results of a query"
         )),
         // This node has permitted it, so one of the two has not heard of a change of the ACLs yet.
         Some(ErrorCode::TopicAuthorizationFailed) => {
-            IngestError::NotNow(format!("the leader of {topic} finds no right to write to it"))
+            IngestError::NotNow(message!("the leader of {topic} finds no right to write to it"))
         }
         // These are checked before the append. Plugins that cannot run have the same code, and a message.
         Some(ErrorCode::NotEnoughReplicas) => {
-            let too_few = || format!("the partition of {topic} has fewer in-sync replicas than min.insync.replicas");
-            IngestError::NotNow(response.message.clone().unwrap_or_else(too_few))
+            let too_few = || message!("the partition of {topic} has fewer in-sync replicas than min.insync.replicas");
+            IngestError::NotNow(response.message.clone().map_or_else(too_few, Message::own))
         }
         // Only a full disk has a message, and it has taken nothing of the batch.
         Some(ErrorCode::KafkaStorageError) if has_reason => {
-            IngestError::NotNow(response.message.clone().unwrap_or_default())
+            IngestError::NotNow(Message::own(response.message.clone().unwrap_or_default()))
         }
         Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
             let size = batch.bytes().len();
-            let reason = format!(
+            let reason = message!(
                 "the topic {topic} refuses a batch of {size} bytes with MESSAGE_TOO_LARGE; raise its max.message.bytes"
             );
             let is_alone = batch.header().records_count == 1;
@@ -172,9 +177,9 @@ async fn append(
         }
         _ if response.is_of_records() => {
             let (reason, records) = refusal(topic, response);
-            IngestError::Refused(reason, records)
+            IngestError::Refused(Message::own(reason.to_string()), records)
         }
-        _ => IngestError::Unavailable(not_accepted(error).to_string()),
+        _ => IngestError::Unavailable(Message::of(&not_accepted(error))),
     };
     Err(if has_reason { error } else { explained(io, error).await })
 }

@@ -6,6 +6,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::IngestAnswer;
 use millrace_control::{ControlError, required};
 use millrace_metadata::security::QuotaKey;
+use millrace_model::message;
 use millrace_model::record::encode::HeaderSource;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ impl RecordService {
         let wait = quotas.reserve(&limit, bytes as f64, LONGEST_THROTTLE, now).map_err(|debt| {
             let principal = client.principal.escape_debug();
             let seconds = debt.as_secs();
-            millrace_control::IngestError::NotNow(format!(
+            millrace_control::IngestError::NotNow(message!(
                 "{principal} has exceeded its producer_byte_rate for {seconds} seconds"
             ))
         })?;

@@ -9,6 +9,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{IngestAnswer, PayloadInput, ProduceRequest};
 use millrace_control::requests::invalid;
 use millrace_control::{ControlError, required};
+use millrace_model::Message;
 use millrace_model::record::encode::HeaderSource;
 use millrace_schema::Part;
 
@@ -67,7 +68,9 @@ impl RecordService {
 }
 
 fn bytes_of(input: PayloadInput, what: &str) -> Result<Bytes, ControlError> {
-    let wrong = |form: &str, error: String| invalid(format!("the {what} is not {form}: {error}; nothing is stored"));
+    let wrong = |form: &str, error: String| {
+        invalid(Message::own(format!("the {what} is not {form}: {error}; nothing is stored")))
+    };
     match input {
         PayloadInput::Text(text) => Ok(text.into()),
         PayloadInput::Json(text) => {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_control::{ControlError, IngestError, required};
+use millrace_model::{Message, message};
 use millrace_partition::RecordRejection;
 use millrace_schema::{CatalogError, Input, Lookups, Part, ReadError};
 use std::sync::Arc;
@@ -67,7 +68,7 @@ impl RecordService {
         let catalog = self
             .schemas
             .catalog(caller, schemas.registry.as_deref())
-            .map_err(|it| IngestError::NotNow(it.to_string()))?;
+            .map_err(|it| IngestError::NotNow(Message::of(&it)))?;
         let input = Input::new(part, subject, settings.message.clone(), is_exact);
         Ok(Some((input, Lookups::new(catalog, Arc::clone(&schemas.context)))))
     }
@@ -100,12 +101,12 @@ impl Encoding {
                     return Err(without_schema(&self.topic, self.part, error));
                 }
                 Err(error) => {
-                    let reason = format!("the {} cannot be encoded: {error}", self.part.name());
+                    let reason = message!("the {} cannot be encoded: {error}", Message::from(self.part.name()));
                     refused.push(RecordRejection { index, reason });
                 }
             }
             if size > MAX_BYTES {
-                let reason = format!("the encoded records have more than {MAX_BYTES} bytes; post fewer at a time");
+                let reason = message!("the encoded records have more than {MAX_BYTES} bytes; post fewer at a time");
                 return Err(IngestError::Refused(reason, Vec::new()));
             }
         }
@@ -117,12 +118,12 @@ impl Encoding {
 }
 
 fn without_schema(topic: &str, part: Part, error: ReadError) -> IngestError {
-    let name = part.name();
+    let name = Message::from(part.name());
     let reason = match error {
-        ReadError::NoSubject => format!("its subjects are named after records; set millrace.{name}.subject"),
-        ReadError::Catalog(CatalogError::Refused(reason)) => format!("{reason}; ask for that right"),
-        ReadError::Catalog(_) => return IngestError::NotNow(error.to_string()),
-        _ => format!("{error}; register one for the {name}"),
+        ReadError::NoSubject => message!("its subjects are named after records; set millrace.{name}.subject"),
+        ReadError::Catalog(CatalogError::Refused(reason)) => message!("{reason}; ask for that right"),
+        ReadError::Catalog(_) => return IngestError::NotNow(Message::of(&error)),
+        _ => message!("{error}; register one for the {name}"),
     };
-    IngestError::Closed(format!("{topic} is typed, and {reason}, or post encoded bytes as application/octet-stream"))
+    IngestError::Closed(message!("{topic} is typed, and {reason}, or post encoded bytes as application/octet-stream"))
 }

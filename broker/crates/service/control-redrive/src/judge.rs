@@ -15,7 +15,7 @@ use millrace_follow::VersionHistory;
 use millrace_metadata::{Attachment, ConnectorKind, Follow, Image, Topic, is_internal_topic, is_plugin_topic};
 use millrace_model::batch::crc;
 use millrace_model::record::OwnedRecord;
-use millrace_model::{Offset, TopicPartition};
+use millrace_model::{Message, Offset, TopicPartition};
 use millrace_share::{Queues, StateKey};
 use millrace_topic_io::TopicIo;
 use std::collections::btree_map::Entry;
@@ -355,7 +355,7 @@ impl<'a> Judge<'a> {
             Entry::Occupied(entry) => *entry.get(),
             Entry::Vacant(entry) => {
                 let has_begun = queues.has_begun(entry.key()).await;
-                let has_begun = has_begun.map_err(|error| RedriveError::Queue(error.to_string()))?;
+                let has_begun = has_begun.map_err(|error| RedriveError::Queue(Message::of(&error)))?;
                 let log_start = io.client.offset(source, *partition, OffsetSpec::LogStart).await?;
                 *entry.insert(has_begun.then_some(log_start))
             }

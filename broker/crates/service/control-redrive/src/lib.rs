@@ -47,7 +47,7 @@ use millrace_connect::{Connectors, TaskError};
 use millrace_control::requests::{RETRY, refusal, retried, unknown_topic};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Command, Topic, redrive_group};
-use millrace_model::{Offset, ProblemSubject};
+use millrace_model::{Message, Offset, ProblemSubject, own_words};
 use millrace_share::Queues;
 use millrace_shares::Tenant;
 use millrace_topic_io::{Account, NamedLocks, TopicError, TopicIo};
@@ -56,6 +56,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// The reason why a redrive has ended early. Another one continues there.
+#[own_words]
 #[derive(Debug, Error)]
 pub(crate) enum RedriveError {
     #[error(transparent)]
@@ -63,7 +64,7 @@ pub(crate) enum RedriveError {
     #[error(transparent)]
     Transform(TaskError),
     #[error("a share group cannot take its records: {0}")]
-    Queue(String),
+    Queue(Message),
     #[error("the record of the dead letter at offset {0} was deleted meanwhile")]
     RecordDeleted(Offset),
     #[error("a record is refused again, and so is its dead letter: {0}")]
@@ -80,7 +81,11 @@ impl RedriveError {
 
     fn into_control(self) -> ControlError {
         let cause = if let Self::Interrupted { source, .. } = &self { source } else { &self };
-        if cause.is_permanent() { refusal(ErrorKind::Conflict, self) } else { ControlError::unavailable(self) }
+        if cause.is_permanent() {
+            refusal(ErrorKind::Conflict, Message::of(&self))
+        } else {
+            ControlError::unavailable(self)
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use millrace_control::redrives::by_partition;
 use millrace_control::requests::invalid;
 use millrace_dead_letter_format::Progress;
 use millrace_metadata::{Topic, redrive_group};
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{Offset, PartitionId, message};
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,10 +39,10 @@ pub(super) async fn check_chosen(
     let all = retried(|| with_ends(io, topic, PendingOffsets::Ignore)).await.map_err(ControlError::unavailable)?;
     for (partition, offsets) in chosen {
         let Some((_, progress, end)) = all.iter().find(|(it, ..)| it.get() == *partition) else {
-            return Err(invalid(format!("{name} has no partition {partition}; nothing has changed")));
+            return Err(invalid(message!("{name} has no partition {partition}; nothing has changed")));
         };
         if let Some(offset) = offsets.iter().find(|offset| !(0..end.get()).contains(*offset)) {
-            return Err(invalid(format!(
+            return Err(invalid(message!(
                 "{name} has no dead letter at {partition}:{offset}, so nothing has changed; `millrace dead-letters \
                  list {name}` shows those that wait"
             )));
@@ -50,7 +50,7 @@ pub(super) async fn check_chosen(
         let mut after = progress.clone();
         offsets.iter().copied().map(Offset::new).for_each(|offset| after.pass(offset..offset.next()));
         if after.metadata().len() > Progress::MOST_BYTES {
-            return Err(invalid(format!(
+            return Err(invalid(message!(
                 "too many dead letters in partition {partition} of {name} would be done while earlier ones still wait, \
                  so nothing has changed; choose fewer, or first send back or discard the oldest ones"
             )));

@@ -16,7 +16,7 @@ use millrace_dead_letter_format::{DeadLetter, Progress};
 use millrace_dead_letters::inbox;
 use millrace_metadata::{Topic, redrive_group};
 use millrace_model::record::OwnedRecord;
-use millrace_model::{Compression, Offset, PartitionId};
+use millrace_model::{Compression, Message, Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
 use millrace_share::{Queues, REOPENED_AT_ONCE, StateKey};
 use millrace_topic_io::output::{Batches, Output};
@@ -274,7 +274,7 @@ impl Dispatcher<'_> {
 }
 
 /// Makes records available in one queue. Until a deadline, it tries again while the queue is full or has no leader.
-async fn reopen_one(queues: &Queues, key: &StateKey, offsets: &[Offset], until: Instant) -> Result<(), String> {
+async fn reopen_one(queues: &Queues, key: &StateKey, offsets: &[Offset], until: Instant) -> Result<(), Message> {
     let retry = Retry::within(until.saturating_duration_since(Instant::now()));
-    retry.run(|| queues.reopen(key, offsets)).await.map_err(|error| error.to_string())
+    retry.run(|| queues.reopen(key, offsets)).await.map_err(|error| Message::of(&error))
 }

@@ -16,7 +16,7 @@ use millrace_control::{
     ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, open_transactions, required,
 };
 use millrace_metadata::{NO_LEADER, TRANSACTION_STATE, is_plugin_transaction};
-use millrace_model::{NodeId, PartitionId};
+use millrace_model::{Message, NodeId, PartitionId, message};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_transactions_response::TransactionState;
 use millrace_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -74,9 +74,9 @@ impl TransactionService {
     pub async fn describe(&self, caller: &Caller, id: &str) -> Result<TransactionInfo, ControlError> {
         self.guard.authorize(caller, Operation::Describe, Resource::transactional_id(id))?;
         if id.is_empty() || id.len() > LONGEST_ID {
-            return Err(refusal(ErrorKind::InvalidRequest, format!("a transactional id has 1 to {LONGEST_ID} bytes")));
+            return Err(refusal(ErrorKind::InvalidRequest, message!("a transactional id has 1 to {LONGEST_ID} bytes")));
         }
-        let unknown = || refusal(ErrorKind::NotFound, format!("there is no transactional id {id:.250}"));
+        let unknown = || refusal(ErrorKind::NotFound, message!("there is no transactional id {id:.250}"));
         // Asking for a coordinator would create this topic.
         if self.metadata.image().topic(TRANSACTION_STATE).is_none() {
             return Err(unknown());
@@ -117,12 +117,12 @@ impl TransactionService {
         let transaction = self.describe(caller, id).await?;
         if is_plugin_transaction(id) {
             let reason =
-                format!("the transaction {id:.250} belongs to the broker; pause its plugin or connector instead");
+                message!("the transaction {id:.250} belongs to the broker; pause its plugin or connector instead");
             return Err(refusal(ErrorKind::Conflict, reason));
         } else if expect.is_some() && (expect != transaction.started_ms || transaction.state != ONGOING) {
             return Err(ended(id));
         } else if transaction.state != ONGOING {
-            let reason = format!("{id:.250} has no open transaction; its state is {}", transaction.state);
+            let reason = message!("{id:.250} has no open transaction; its state is {}", transaction.state);
             return Err(refusal(ErrorKind::Conflict, reason));
         }
         if !dry_run {
@@ -161,13 +161,13 @@ impl TransactionService {
         if before.partitions != transaction.partitions {
             return Err(refusal(
                 ErrorKind::Conflict,
-                format!("the producer {producer_id} is still writing; try again"),
+                message!("the producer {producer_id} is still writing; try again"),
             ));
         }
         let revision = Revision::of(&json!([transaction.producer_epoch, transaction.partitions]));
-        require_revision(expected, &revision, &format!("the transaction of the producer {producer_id}"))?;
+        require_revision(expected, &revision, &message!("the transaction of the producer {producer_id}"))?;
         if !dry_run {
-            let (client, subject) = (client_for(&self.io, caller)?, format!("of the producer {producer_id}"));
+            let (client, subject) = (client_for(&self.io, caller)?, message!("of the producer {producer_id}"));
             for partition in &transaction.partitions {
                 let Some(topic) = self.metadata.image().topic(&partition.topic).cloned() else { continue };
                 let leader = topic.partition(PartitionId::new(partition.partition)).map_or(NO_LEADER, |it| it.leader);
@@ -193,7 +193,7 @@ impl TransactionService {
             }
             None => (ErrorKind::NotFound, "has no open transaction"),
         };
-        Err(refusal(kind, format!("the producer {producer_id} {reason}")))
+        Err(refusal(kind, message!("the producer {producer_id} {reason}", reason = Message::from(reason))))
     }
 
     async fn unfinished(&self) -> Result<Transactions, ControlError> {
@@ -238,10 +238,11 @@ async fn write_marker(
 }
 
 fn ended(id: &str) -> ControlError {
-    let reason = format!("this transaction has ended, so nothing was aborted, and the producer of {id:.250} continues");
+    let reason =
+        message!("this transaction has ended, so nothing was aborted, and the producer of {id:.250} continues");
     refusal(ErrorKind::Conflict, reason)
 }
 
-fn failed(name: &str, error: &ClientError) -> ControlError {
-    failure(&format!("the transaction {name:.250}"), error)
+fn failed(name: impl std::fmt::Display, error: &ClientError) -> ControlError {
+    failure(&message!("the transaction {name:.250}"), error)
 }

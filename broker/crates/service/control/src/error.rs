@@ -8,7 +8,7 @@ use millrace_config::{Problem, Problems};
 use millrace_connect::ConnectError;
 use millrace_files::component::PluginNameError;
 use millrace_metadata::{ApplyError, ContentHash};
-use millrace_model::{Message, message};
+use millrace_model::{Message, own_words};
 use millrace_partition::RecordRejection;
 use millrace_plugins::ComponentError;
 use millrace_registry::RegistryError;
@@ -21,10 +21,11 @@ const CONNECTORS_DO_NOT_RUN: &str =
     "the files are applied, but not all connectors run; `millrace connector status NAME` shows their state";
 
 /// The reason why an operation failed.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each other variant describes it")]
 pub enum ControlError {
-    #[error("{}", self.message())]
+    #[error("{0}; {next_step}", next_step = Message::from(.0.next_step))]
     Forbidden(#[from] Denied),
     #[error("{INVALID_FILES}\n{0}")]
     TopicFiles(#[from] Problems),
@@ -43,7 +44,7 @@ pub enum ControlError {
     Unconfirmed(PluginError),
     /// Nothing has changed.
     #[error("the plugins of {topic} cannot be rolled back: {reason}")]
-    Rollback { topic: String, reason: String },
+    Rollback { topic: String, reason: Message },
     /// The name or the version of a plugin is invalid.
     #[error(transparent)]
     PluginName(#[from] PluginNameError),
@@ -77,7 +78,7 @@ pub enum ControlError {
     InvalidNext,
     /// A look-up needs an index that is not up to date yet.
     #[error("{reason}")]
-    IndexBuilding { reason: String, progress: IndexProgress },
+    IndexBuilding { reason: Message, progress: IndexProgress },
     #[error(transparent)]
     Ingest(#[from] IngestError),
     #[error(transparent)]
@@ -94,10 +95,10 @@ pub enum ControlError {
     Overridden(Message),
     /// Any other request that cannot be carried out.
     #[error("{reason}")]
-    Other { kind: ErrorKind, reason: String },
+    Other { kind: ErrorKind, reason: Message },
     /// A leader or a coordinator does not answer.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
     /// The services were created without the handles of a running node.
     #[error("this node runs no plugins at the follow stage and no connectors")]
     NoServices,
@@ -117,24 +118,8 @@ impl From<ConnectError> for ControlError {
 
 impl ControlError {
     /// Returns the error for a leader or a coordinator that does not answer.
-    pub fn unavailable(error: impl ToString) -> Self {
-        Self::Unavailable(error.to_string())
-    }
-
-    /// Returns its text. The errors that can name a topic which the request does not name have that as an operand.
-    fn message(&self) -> Message {
-        match self {
-            Self::Forbidden(denied) => {
-                message!(
-                    "{denied}; {next_step}",
-                    denied = denied.message(),
-                    next_step = Message::from(denied.next_step)
-                )
-            }
-            Self::Cluster(ProposeError::Refused(error)) => error.message(),
-            Self::Overridden(message) => message.clone(),
-            _ => self.to_string().into(),
-        }
+    pub fn unavailable(error: impl std::error::Error) -> Self {
+        Self::Unavailable(Message::of(&error))
     }
 
     const fn kind(&self) -> ErrorKind {
@@ -185,13 +170,9 @@ impl ControlError {
 impl From<ControlError> for ErrorAnswer {
     fn from(error: ControlError) -> Self {
         let kind = error.kind();
-        let with_message = |message: Message| {
-            let answer = Self::new(kind, message.to_string());
-            Self { message: Some(Box::new(message)), ..answer }
-        };
         let with_problems =
-            |heading: &'static str, problems: Vec<Problem>| Self { problems, ..with_message(heading.into()) };
-        let answer = with_message(error.message());
+            |heading: &'static str, problems: Vec<Problem>| Self { problems, ..Self::new(kind, heading) };
+        let answer = Self::new(kind, Message::of(&error));
         match error {
             ControlError::TopicFiles(problems) => with_problems(INVALID_FILES, problems.into_vec()),
             ControlError::NotInForce(problems) => with_problems(NOT_IN_FORCE, problems.into_vec()),
@@ -208,23 +189,24 @@ impl From<ControlError> for ErrorAnswer {
 }
 
 /// The reason why records were not acknowledged. Its route adds whether they may be stored.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum IngestError {
     /// There is no such topic or partition, or nothing can be written to it.
     #[error("{0}")]
-    NotFound(String),
+    NotFound(Message),
     /// The topic refuses them for this reason, because of these records.
     #[error("{0}")]
-    Refused(String, Vec<RecordRejection>),
+    Refused(Message, Vec<RecordRejection>),
     /// The topic accepts no records from clients until somebody changes it. The text says how.
     #[error("{0}")]
-    Closed(String),
+    Closed(Message),
     /// They cannot be stored now, and none is.
     #[error("{0}; try again later")]
-    NotNow(String),
+    NotNow(Message),
     /// They were not acknowledged, but may be stored nevertheless.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
 }
 
 impl From<RegistryError> for ControlError {
@@ -232,7 +214,7 @@ impl From<RegistryError> for ControlError {
         match error {
             RegistryError::Forbidden(denied) | RegistryError::Hidden(denied) => Self::Forbidden(denied),
             RegistryError::Unavailable(reason) => Self::Unavailable(reason),
-            error => Self::Other { kind: ErrorKind::Conflict, reason: error.to_string() },
+            error => Self::Other { kind: ErrorKind::Conflict, reason: Message::of(&error) },
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::requests::invalid;
 use millrace_api::{ErrorKind, IndexProgress, ReflectedOffset, StateQuery, from_hex, to_hex};
 use millrace_follow::{IndexEntry, IndexError, IndexPage, IndexQuery, IndexedPartition};
 use millrace_metadata::Topic;
-use millrace_model::PartitionId;
+use millrace_model::{Message, PartitionId, message};
 
 /// The most entries in a response.
 const MOST: usize = 1000;
@@ -18,10 +18,13 @@ pub fn query_of(query: &StateQuery, name: &str, stored: &Topic) -> Result<IndexQ
     }
     let limit = query.limit.map_or(Some(MOST), |limit| usize::try_from(limit).ok());
     let limit = limit.filter(|limit| (1..=MOST).contains(limit));
-    let bytes = |parameter: &str, text: Option<&str>| match text {
-        Some(digits) if query.hex => from_hex(digits)
-            .map(Some)
-            .ok_or_else(|| invalid(format!("with `hex`, `{parameter}` needs two hexadecimal digits for each byte"))),
+    let bytes = |parameter: &'static str, text: Option<&str>| match text {
+        Some(digits) if query.hex => from_hex(digits).map(Some).ok_or_else(|| {
+            invalid(message!(
+                "with `hex`, `{parameter}` needs two hexadecimal digits for each byte",
+                parameter = Message::from(parameter)
+            ))
+        }),
         text => Ok(text.map(|text| text.as_bytes().to_vec())),
     };
     Ok(IndexQuery {
@@ -33,7 +36,7 @@ pub fn query_of(query: &StateQuery, name: &str, stored: &Topic) -> Result<IndexQ
         after: bytes("after", query.after.as_deref())?,
         before: bytes("before", query.before.as_deref())?,
         last: query.next.as_deref().map(|next| parse_next(next).ok_or(ControlError::InvalidNext)).transpose()?,
-        limit: limit.ok_or_else(|| invalid(format!("`limit` must be a number from 1 to {MOST}")))?,
+        limit: limit.ok_or_else(|| invalid(message!("`limit` must be a number from 1 to {MOST}")))?,
     })
 }
 
@@ -59,16 +62,16 @@ pub fn offsets_of(page: &IndexPage) -> Vec<ReflectedOffset> {
 }
 
 /// Returns the error for the index of something, such as `the topic orders`.
-pub fn failure(subject: &str, error: IndexError) -> ControlError {
-    let reason = format!("{subject} cannot be read yet: {error}; try again");
+pub fn failure(subject: &Message, error: IndexError) -> ControlError {
+    let reason = message!("{subject} cannot be read yet: {error}; try again");
     match error {
         IndexError::Building { read, total } => {
             ControlError::IndexBuilding { reason, progress: IndexProgress { read, total } }
         }
         IndexError::Unavailable(_) => ControlError::Unavailable(reason),
         IndexError::UnknownRow(cause) => {
-            ControlError::Other { kind: ErrorKind::Conflict, reason: format!("{subject} cannot be read: {cause}") }
+            ControlError::Other { kind: ErrorKind::Conflict, reason: message!("{subject} cannot be read: {cause}") }
         }
-        IndexError::Damaged(cause) => ControlError::Unavailable(format!("{subject} cannot be read: {cause}")),
+        IndexError::Damaged(cause) => ControlError::Unavailable(message!("{subject} cannot be read: {cause}")),
     }
 }

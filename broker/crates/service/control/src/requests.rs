@@ -9,7 +9,7 @@ use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef
 use millrace_config::kafka_keys::{Source, broker_key, describe_group, describe_topic, schema_keys};
 use millrace_group_reader::known_offsets;
 use millrace_metadata::{Image, Topic};
-use millrace_model::PartitionId;
+use millrace_model::{Message, PartitionId, Sentence, message};
 use millrace_protocol::ErrorCode;
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +22,12 @@ const OFFSETS_LIMIT: Duration = Duration::from_secs(10);
 pub const RETRY: Duration = Duration::from_secs(15);
 
 /// Returns the error of a request that cannot be carried out.
-pub fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
-    ControlError::Other { kind, reason: format!("{:.1000}", reason.to_string()) }
+pub fn refusal(kind: ErrorKind, reason: impl Sentence) -> ControlError {
+    ControlError::Other { kind, reason: message!("{:.1000}", Into::<Message>::into(reason)) }
 }
 
 /// Converts the error of a Kafka request about a subject such as `the topic orders`.
-pub fn failure(subject: &str, error: &ClientError) -> ControlError {
+pub fn failure(subject: &Message, error: &ClientError) -> ControlError {
     use ErrorCode::{
         GroupIdNotFound, InvalidConfig, InvalidGroupId, InvalidPartitions, InvalidReplicationFactor, InvalidRequest,
         InvalidTopicException, NonEmptyGroup, OffsetOutOfRange, PolicyViolation, RequestTimedOut, TopicAlreadyExists,
@@ -54,8 +54,9 @@ pub fn failure(subject: &str, error: &ClientError) -> ControlError {
         _ => (ErrorKind::Unavailable, "; look at the problems of the cluster, and try again"),
     };
     let message = error.response().and_then(|response| response.message.clone()).filter(|it| !it.is_empty());
-    let reason = message.unwrap_or_else(|| error.to_string());
-    refusal(kind, format!("{subject:.300}: {:.600}{next}", reason.trim_end_matches('.')))
+    // Kafka's port has rendered its message for the caller, for whom the client acts.
+    let reason = message.map_or_else(|| Message::of(error), |text| Message::own(text.trim_end_matches('.').to_owned()));
+    refusal(kind, message!("{subject:.300}: {reason:.600}{next}", next = Message::from(next)))
 }
 
 /// Returns a partition of a topic or a view for a request. The client finds the leader by the id, which is that of the source.
@@ -68,10 +69,10 @@ pub fn chosen(image: &Image, topic: &Topic, chosen: Option<&[i32]>) -> Result<Ve
     let all = 0..i32::try_from(image.source(topic).partitions.len()).unwrap_or(i32::MAX);
     let indexes = chosen.map_or_else(|| BTreeSet::from_iter(all.clone()), |it| it.iter().copied().collect());
     if let Some(other) = indexes.iter().find(|index| !all.contains(index)) {
-        let reason = format!("{} has no partition {other}; it has 0 to {}", topic.name, all.end - 1);
+        let reason = message!("{} has no partition {other}; it has 0 to {}", topic.name, all.end - 1);
         return Err(refusal(ErrorKind::NotFound, reason));
     } else if indexes.is_empty() {
-        let reason = format!("the list of the partitions of {} is empty; leave it out to choose all", topic.name);
+        let reason = message!("the list of the partitions of {} is empty; leave it out to choose all", topic.name);
         return Err(refusal(ErrorKind::InvalidRequest, reason));
     }
     Ok(indexes.into_iter().map(|index| partition_of(image, topic, index)).collect())
@@ -85,7 +86,7 @@ pub fn offsets<'a>(
 ) -> BoxFuture<'a, Result<Vec<i64>, ControlError>> {
     Box::pin(async move {
         match known_offsets(client, partitions, spec, OFFSETS_LIMIT).await {
-            (_, Some(error)) => Err(failure("nothing has changed, because offsets are not known", &error)),
+            (_, Some(error)) => Err(failure(&message!("nothing has changed, because offsets are not known"), &error)),
             (found, None) => Ok(found.into_iter().flatten().collect()),
         }
     })
@@ -115,7 +116,7 @@ pub fn configs<'a>(
             return Ok(Vec::new());
         }
         let described = io.client.acting_for(caller).describe_configs(owner, name).await;
-        let described = described.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        let described = described.map_err(|error| failure(&message!("the configs of {name}"), &error))?;
         // Kafka's response has the keys that Kafka does not know only if they are set.
         let unlisted = unlisted.iter().map(|key| (key.name, key.default.map(str::to_owned), key.documentation()));
         let defaults = defaults.unwrap_or_default().into_iter().map(|it| (it.name, it.value, it.documentation));
@@ -150,15 +151,18 @@ fn source(wire: i8) -> ConfigSource {
 }
 
 /// Returns the error of a request that is wrong in itself.
-pub fn invalid(reason: impl Into<String>) -> ControlError {
+pub fn invalid(reason: impl Sentence) -> ControlError {
     ControlError::Other { kind: ErrorKind::InvalidRequest, reason: reason.into() }
 }
 
 /// Refuses a change if its caller expects another revision of its subject, which is such as `the user shop`.
-pub fn require_revision(query: &ExpectQuery, present: &Revision, subject: &str) -> Result<(), ControlError> {
+pub fn require_revision(query: &ExpectQuery, present: &Revision, subject: &Message) -> Result<(), ControlError> {
     let Some(expected) = query.expect.as_ref().filter(|expected| *expected != present) else { return Ok(()) };
     let cause = if *expected == Revision::default() { "exists already" } else { "has changed since it was shown" };
-    Err(refusal(ErrorKind::Conflict, format!("nothing was changed, because {subject:.300} {cause}; look at it first")))
+    Err(refusal(
+        ErrorKind::Conflict,
+        message!("nothing was changed, because {subject:.300} {cause}; look at it first", cause = Message::from(cause)),
+    ))
 }
 
 /// Returns the topic with this name.

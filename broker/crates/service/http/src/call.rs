@@ -21,7 +21,7 @@ use itertools::Itertools as _;
 use millrace_access::Caller;
 use millrace_api::{ErrorKind, Page, PageQuery, PlanAnswer, UnansweredBroker};
 use millrace_control::{ControlError, PartialPage};
-use millrace_model::lock;
+use millrace_model::{Message, lock};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::BTreeMap;
@@ -223,7 +223,7 @@ impl Endpoint {
             rule,
             refuse: |error| E::from(error).into_response(),
             invalid_path: |rejection| {
-                let reason = format!("the path is invalid: {}", rejection.body_text());
+                let reason = Message::own(format!("the path is invalid: {}", rejection.body_text()));
                 E::from(ControlError::Other { kind: ErrorKind::InvalidRequest, reason }).into_response()
             },
             limit: MAX_REQUEST,
@@ -309,15 +309,16 @@ pub fn applied(plan: PlanAnswer) -> Response {
     planned(PlanAnswer { applied: true, ..plan })
 }
 
-/// Returns the response with a plan, in which topics are hidden as by [`with_warnings`].
+/// Returns the response with a plan, in whose warnings and impacts topics are hidden as in errors.
 pub fn planned(plan: PlanAnswer) -> Response {
     let response = json(&plan);
-    Messages::attach(plan.messages, response)
+    let of_impacts = plan.impacts.into_iter().flat_map(|impact| [impact.subject, impact.reason]);
+    with_messages(response, of_impacts.chain(plan.warnings).collect())
 }
 
-/// Marks a response whose `warnings`, `impacts` or `reason` can name other topics. Those that its caller may not describe are hidden, as in errors.
-pub fn with_warnings(response: Response) -> Response {
-    Messages::attach(Vec::new(), response)
+/// Adds the messages of the `error` or the `warnings` in a body, so that the port renders them for the caller.
+pub fn with_messages(response: Response, messages: Vec<Message>) -> Response {
+    Messages::attach(messages, response)
 }
 
 /// Returns a part of a list whose entries have no single name. `search` looks at all that `names` returns.

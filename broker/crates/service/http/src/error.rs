@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_control::ControlError;
 use millrace_login::Refused;
+use millrace_model::{Message, Sentence};
 
 /// The error response of all paths but those of Kafka Connect.
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub struct ApiError(pub ErrorAnswer);
 
 impl ApiError {
     /// Returns an error whose kind decides the status.
-    pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, error: impl Sentence) -> Self {
         Self(ErrorAnswer::new(kind, error))
     }
 
@@ -32,8 +33,8 @@ impl ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let response = failure(self.0.kind, &self.0);
-        let of_problems = self.0.problems.into_iter().filter_map(|problem| problem.message);
-        Messages::attach(of_problems.chain(self.0.message).map(|message| *message).collect(), response)
+        let reasons = self.0.problems.into_iter().map(|problem| problem.reason);
+        Messages::attach(reasons.chain([self.0.error]).collect(), response)
     }
 }
 
@@ -77,16 +78,17 @@ impl From<ControlError> for ApiError {
 
 impl From<Refused> for ApiError {
     fn from(refused: Refused) -> Self {
+        // A login knows no topics.
         match refused {
-            Refused::Invalid(reason) => Self::new(ErrorKind::Unauthorized, reason),
-            Refused::Unavailable(reason) => Self::new(ErrorKind::Unavailable, reason),
+            Refused::Invalid(reason) => Self::new(ErrorKind::Unauthorized, Message::own(reason)),
+            Refused::Unavailable(reason) => Self::new(ErrorKind::Unavailable, Message::own(reason)),
         }
     }
 }
 
 impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
-        Self::new(ErrorKind::InvalidRequest, rejection.body_text())
+        Self::new(ErrorKind::InvalidRequest, Message::own(rejection.body_text()))
     }
 }
 
@@ -102,7 +104,7 @@ impl From<BytesRejection> for ApiError {
     }
 }
 
-/// Returns the error for a body that could not be read. Its cause names the invalid field.
+/// Returns the error for a body that could not be read. Its cause names the invalid field, and quotes only the request.
 fn unreadable(status: StatusCode, rejection: &dyn std::error::Error) -> ApiError {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => ApiError::new(ErrorKind::TooLarge, "the body is too large for this path"),
@@ -111,7 +113,7 @@ fn unreadable(status: StatusCode, rejection: &dyn std::error::Error) -> ApiError
         }
         _ => {
             let cause = rejection.source().map_or_else(|| rejection.to_string(), ToString::to_string);
-            ApiError::new(ErrorKind::InvalidRequest, format!("the body is invalid: {cause}"))
+            ApiError::new(ErrorKind::InvalidRequest, Message::own(format!("the body is invalid: {cause}")))
         }
     }
 }

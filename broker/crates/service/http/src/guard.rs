@@ -17,7 +17,7 @@ use millrace_api::{ErrorKind, LoginRequest};
 use millrace_config::listeners::HTTP;
 use millrace_files::http_port::HttpLogin;
 use millrace_login::{BY_PASSWORD, BY_TOKEN, Ending, Refused, Ticket};
-use millrace_model::lock;
+use millrace_model::{Message, Sentence, lock, message};
 use millrace_shares::{Permit, Pool, Tenant};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -76,7 +76,7 @@ impl Admission {
         match (request.extensions().get::<Peer>(), self.login, &self.token) {
             _ if credentials(headers).is_some_and(|it| it.is_token(self.token.as_deref())) => Ok(true),
             (None, ..) | (_, HttpLogin::Own, _) => Ok(false),
-            (_, _, Some(_)) => Err(unauthorized(format!("the request needs {NODES_TOKEN}"))),
+            (_, _, Some(_)) => Err(unauthorized(message!("the request needs {NODES_TOKEN}"))),
             (_, HttpLogin::Missing, None) => Err(closed()),
             (Some(peer), HttpLogin::None, None) => self.check_local(peer, headers).map(|()| true),
         }
@@ -195,7 +195,7 @@ impl Guard {
     fn count(&self, tenant: &Tenant) -> Result<Permit, ApiError> {
         let _entered = tenant.enter();
         self.requests.try_take(usize::from(tenant.is_user())).ok_or_else(|| {
-            let reason = format!(
+            let reason = message!(
                 "you have your share of the {MOST_OF_USER} requests that this node handles at a time; try again later"
             );
             ApiError::new(ErrorKind::Unavailable, reason)
@@ -220,7 +220,7 @@ impl Guard {
         };
         let visitor = visitor.ok_or_else(|| match token.or(self.cookie(headers)) {
             Some(_) => unauthorized(ENDED),
-            None => unauthorized(format!("the request needs {}", self.wanted())),
+            None => unauthorized(message!("the request needs {}", self.wanted())),
         })?;
         peer.log_in(connections, visitor.caller.clone(), basis);
         if !DIAGNOSIS.contains(&path) {
@@ -338,7 +338,7 @@ impl Guard {
     }
 
     /// Returns the credentials that the port takes.
-    fn wanted(&self) -> String {
+    fn wanted(&self) -> Message {
         let login = self.context.login.as_deref();
         let ways = [
             (login.is_some_and(|it| it.takes_passwords()), "a user and a password: Authorization: Basic"),
@@ -349,7 +349,7 @@ impl Guard {
             (login.is_none() && self.context.admission.login == HttpLogin::Own, "a client certificate"),
             (self.context.admission.token.is_some(), NODES_TOKEN),
         ];
-        ways.iter().filter(|(is_taken, _)| *is_taken).map(|(_, way)| *way).join(", or ")
+        Message::own(ways.iter().filter(|(is_taken, _)| *is_taken).map(|(_, way)| *way).join(", or "))
     }
 
     /// Many clients send a password only when they are asked for it (RFC 9110, 11.6.1). For the console, a browser would then show a dialog.
@@ -368,13 +368,13 @@ impl Guard {
 }
 
 fn ended(ending: Ending) -> ApiError {
-    unauthorized(format!("the connection is closed, because {ending}"))
+    unauthorized(message!("the connection is closed, because {ending}"))
 }
 
 fn closed() -> ApiError {
     ApiError::new(ErrorKind::Forbidden, CLOSED)
 }
 
-fn unauthorized(reason: impl Into<String>) -> ApiError {
+fn unauthorized(reason: impl Sentence) -> ApiError {
     ApiError::new(ErrorKind::Unauthorized, reason)
 }

@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 /// The fields at the top of a body that have texts for people.
 const TEXTS: [&str; 6] = ["error", "message", "problems", "warnings", "impacts", "reason"];
 
+/// The fields of a problem that have its place in the caller's own files.
+const PLACES: [&str; 2] = ["file", "key"];
+
 /// The messages from which some of these texts were written. Any other text is one operand. A successful response has texts
 /// only if it has this extension.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +65,8 @@ fn hide_in(value: &mut Value, is_text: bool, show: &dyn Fn(&str) -> String) -> b
         }
         Value::Array(items) => items.iter_mut().for_each(|item| has_changed |= hide_in(item, is_text, show)),
         Value::Object(fields) => {
-            for (_, field) in fields.iter_mut().filter(|(name, _)| is_text || TEXTS.contains(&name.as_str())) {
+            let has_text = |name: &str| if is_text { !PLACES.contains(&name) } else { TEXTS.contains(&name) };
+            for (_, field) in fields.iter_mut().filter(|(name, _)| has_text(name)) {
                 has_changed |= hide_in(field, true, show);
             }
         }

@@ -45,7 +45,7 @@ mod uploads;
 
 pub use call::{
     Call, Endpoint, Handler, applied, counted, json, json_with, paged, partial, planned, select_by, to, to_service,
-    with_warnings,
+    with_messages,
 };
 pub use connect::LogLevels;
 pub use connections::{HttpPort, Lasting, StartedNode, serve};

@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorKind, NodeSupport, Scope};
 use millrace_cluster::StartProgress;
 use millrace_diagnostics::{describe_process, recent_lines};
+use millrace_model::message;
 use millrace_problems::Code;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -48,7 +49,8 @@ fn not_started(admission: &Admission, progress: &StartProgress, request: &Reques
             json(&NodeSupport { state: describe_process(), metrics: None, log: recent_lines() })
         }
         (path, refusal) => {
-            let error = refusal.unwrap_or_else(|| ApiError::new(ErrorKind::Unavailable, format!("the node is {text}")));
+            let error =
+                refusal.unwrap_or_else(|| ApiError::new(ErrorKind::Unavailable, message!("the node is {text}")));
             error.for_path(path)
         }
     }

@@ -11,6 +11,7 @@ use axum::{Router, middleware};
 use futures::future::BoxFuture;
 use millrace_api::ErrorKind;
 use millrace_control::ControlError;
+use millrace_model::message;
 use millrace_shares::Pool;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +65,7 @@ async fn nothing_here(uri: Uri) -> Response {
         return schemas::not_found(uri.path());
     }
     if iceberg_catalog::serves(uri.path()) {
-        let error = format!("this path does not exist: {}", iceberg_catalog::READ_ONLY);
+        let error = message!("this path does not exist: {}", iceberg_catalog::READ_ONLY);
         return ApiError::new(ErrorKind::NotFound, error).for_path(uri.path());
     }
     match connect::not_found(uri.path()) {
@@ -78,7 +79,7 @@ async fn other_method(method: Method, uri: Uri) -> Response {
     if iceberg_catalog::serves(uri.path()) {
         return ApiError::new(ErrorKind::MethodNotAllowed, iceberg_catalog::READ_ONLY).for_path(uri.path());
     }
-    let error = format!("{} does not have the method {method}; the header Allow lists its methods", uri.path());
+    let error = message!("{} does not have the method {method}; the header Allow lists its methods", uri.path());
     ApiError::new(ErrorKind::MethodNotAllowed, error).into_response()
 }
 
@@ -95,7 +96,7 @@ pub async fn within_limit<T>(request: BoxFuture<'_, Result<T, ControlError>>) ->
 
 fn timed_out() -> ApiError {
     let limit = PLUGIN_LIMIT.as_secs();
-    let error = format!(
+    let error = message!(
         "the request was not completed within {limit} s, because plugins keep the broker's processors busy: a plugin was \
                  still being compiled or started, or another change was under way; the request may still take effect"
     );

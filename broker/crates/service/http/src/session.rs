@@ -15,6 +15,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use millrace_access::Identity;
 use millrace_api::{CallbackQuery, ErrorKind, LoginRequest, LoginWays, OidcQuery, SessionAnswer};
 use millrace_login::{CodeFlow, Return, Ticket};
+use millrace_model::message;
 use std::time::Duration;
 
 const SESSION: &str = "/v1/session";
@@ -131,7 +132,7 @@ fn next_page(call: &Call) -> Result<String, ApiError> {
     let address = call.context.admission.own_address(call.headers()).unwrap_or_default();
     let next = next.strip_prefix(split(&address).1).filter(|rest| below_ui(rest).is_some()).unwrap_or(&next);
     if below_ui(next).is_none() || next.len() > LONGEST_NEXT || !next.bytes().all(|byte| byte.is_ascii_graphic()) {
-        let reason = format!(
+        let reason = message!(
             "next must be /ui or an encoded path below it, of at most {LONGEST_NEXT} bytes; if the console is below a \
              path of a proxy, add its address with that path to origins in the table [console] of the node file"
         );

@@ -252,7 +252,7 @@ fn with_password(
         }
     })?;
     let files = configs.complete()?;
-    answer.warnings.extend(settings.warnings);
+    answer.warnings.extend(settings.warnings.into_iter().map(Into::into));
     if connection.json {
         return output.json(&json!({"differences": answer.differences, "warnings": answer.warnings, "files": files}));
     }

@@ -13,7 +13,7 @@ use millrace_metadata::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
 use millrace_model::rewrite::plain_records;
-use millrace_model::{Batch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
+use millrace_model::{Batch, Message, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) struct CoordinatorStates {
     pub groups: GroupReplay,
     pub queues: QueueReplay,
     /// The records of the coordinators that are lost, and what follows from that.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Message>,
 }
 
 impl CoordinatorStates {
@@ -44,8 +44,10 @@ impl CoordinatorStates {
         let mut groups = GroupReplay::new(&topic.name, topic.id);
         let mut queues = QueueReplay { topic: topic.id, starts: BTreeMap::new() };
         let mut warnings = Vec::new();
-        let mut warn = |lost: &[LostRange], consequence: &str| {
-            warnings.extend(lost.iter().map(|range| format!("{}, so {consequence}", describe_loss(range))));
+        let mut warn = |lost: &[LostRange], consequence: &'static str| {
+            warnings.extend(lost.iter().map(|range| {
+                message!("{}, so {consequence}", describe_loss(range), consequence = Message::from(consequence))
+            }));
         };
 
         let concerned = loaded.point.topics.iter().filter(|it| it.id == topic.id || it.name == CONSUMER_OFFSETS);

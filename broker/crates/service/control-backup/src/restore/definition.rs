@@ -13,7 +13,7 @@ use millrace_metadata::{
     Archive, ArchiveChange, ArchiveStep, Attachment, BucketChange, Command, Image, InternalTopic, NewTopic, Placement,
     Plugin, Stage, Topic,
 };
-use millrace_model::{LeaderEpoch, PartitionId, Random, TopicId, TopicPartition};
+use millrace_model::{LeaderEpoch, Message, PartitionId, Random, TopicId, TopicPartition, message};
 use std::ops::Range;
 
 /// The new topic.
@@ -22,7 +22,7 @@ pub(super) struct Definition {
     pub topic: NewTopic,
     /// Its plugins that were deleted from the store.
     pub missing_plugins: Vec<Plugin>,
-    warnings: Vec<String>,
+    warnings: Vec<Message>,
 }
 
 impl Definition {
@@ -35,7 +35,7 @@ impl Definition {
     ) -> Result<Self, ControlError> {
         if let Some(internal) = [former.name.as_str(), name].into_iter().find(|it| InternalTopic::of(it).is_some()) {
             let reason =
-                format!("{internal} is the name of an internal topic, which is restored only with its cluster");
+                message!("{internal} is the name of an internal topic, which is restored only with its cluster");
             return Err(refusal(ErrorKind::InvalidRequest, reason));
         }
         let (attachments, followers): (Vec<Attachment>, Vec<Attachment>) =
@@ -48,20 +48,20 @@ impl Definition {
 
         let mut warnings = Vec::from_iter(followers.iter().map(|attachment| {
             let plugin = &attachment.plugin.name;
-            format!("the plugin {plugin} at the follow stage is not attached, because it would repeat its results")
+            message!("the plugin {plugin} at the follow stage is not attached, because it would repeat its results")
         }));
-        warnings.extend(former.query().map(|_| "its query is not restored; its file would build it anew".to_owned()));
+        warnings.extend(former.query().map(|_| message!("its query is not restored; its file would build it anew")));
         let views = stored.topics().filter(|topic| topic.view_of == Some(former.id));
-        warnings.extend(views.map(|view| format!("the view {} is not restored; apply its file", view.name)));
+        warnings.extend(views.map(|view| message!("the view {} is not restored; apply its file", view.name)));
         if former.is_mirror() {
-            warnings.push("it was a mirror topic, and is now an ordinary one".to_owned());
+            warnings.push("it was a mirror topic, and is now an ordinary one".into());
         }
         if name != former.name {
-            warnings.push(format!("the ACLs and the subjects of {} do not apply to {name}", former.name));
+            warnings.push(message!("the ACLs and the subjects of {} do not apply to {name}", former.name));
         }
         let (wanted, brokers) = (stored.intended_factor(former), image.brokers().filter(|it| !it.cordoned).count());
         if brokers < wanted {
-            warnings.push(format!("it had {wanted} replicas, but only {brokers} brokers can take one"));
+            warnings.push(message!("it had {wanted} replicas, but only {brokers} brokers can take one"));
         }
 
         let placement = Placement::Spread {
@@ -93,7 +93,7 @@ impl Definition {
             }
         }
         for (key, value) in kept {
-            self.warnings.push(format!("it gets {key}={value}, because the default of the brokers now keeps less"));
+            self.warnings.push(message!("it gets {key}={value}, because the default of the brokers now keeps less"));
             self.topic.config.insert(key.to_owned(), value);
         }
     }
@@ -108,7 +108,7 @@ impl Definition {
             ("remote.log.delete.on.disable", "false"),
         ];
         self.topic.config.extend(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        self.warnings.push(format!(
+        self.warnings.push(message!(
             "it gets {}, so that its readers notice the lost records; copy it to a topic with its former configs",
             configs.map(|(key, value)| format!("{key}={value}")).join(", ")
         ));
@@ -145,22 +145,22 @@ impl Definition {
     }
 }
 
-pub(super) fn describe_loss(LostRange { topic, partition, offsets, .. }: &LostRange) -> String {
-    format!("the offsets {} to {} of {topic}-{partition} are lost", offsets.start, offsets.end.plus(-1))
+pub(super) fn describe_loss(LostRange { topic, partition, offsets, .. }: &LostRange) -> Message {
+    message!("the offsets {} to {} of {topic}-{partition} are lost", offsets.start, offsets.end.plus(-1))
 }
 
 /// Adds to an answer what a copy lacks.
 pub(super) fn describe_copy(copy: &CopiedTopic, answer: &mut RestoreTopicAnswer) {
-    answer.warnings.extend(copy.faults.iter().cloned());
+    answer.warnings.extend(copy.faults.iter().cloned().map(Message::from));
     for lost in &copy.lost {
         let Range { start, end } = lost.offsets;
         let loss = describe_loss(lost);
-        answer.warnings.push(format!("{loss}; readers get an error there, and can continue at offset {end}"));
+        answer.warnings.push(message!("{loss}; readers get an error there, and can continue at offset {end}"));
         let partition = lost.partition.get();
         answer.lost.push(LostOffsets { partition, first_offset: start.get(), last_offset: end.get() - 1 });
     }
     answer.warnings.extend(copy.in_doubt.iter().map(|(partition, first)| {
-        format!(
+        message!(
             "the transaction from offset {first} of partition {partition} is aborted up to the lost records, which may \
              have had its end"
         )

@@ -28,7 +28,9 @@ use millrace_control::{
 use millrace_control_plan::FileGuard;
 use millrace_coordinator::share_state::ShareStates;
 use millrace_metadata::{Command, Image, RestoreChange};
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId, ProblemSubject, Random, Timestamp, TopicId, lock};
+use millrace_model::{
+    IntoOrdered as _, Message, NodeId, PartitionId, ProblemSubject, Random, Timestamp, TopicId, lock, message,
+};
 use millrace_topic_io::{Account, TopicIo};
 use readers::Readers;
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,22 +93,28 @@ fn failure(error: RestoreError) -> ControlError {
         _ if error.is_outage() => ErrorKind::Unavailable,
         _ => ErrorKind::Conflict,
     };
-    refusal(kind, error)
+    refusal(kind, Message::of(&error))
 }
 
 /// Returns the refusal to choose among deleted topics that have had the same name.
 fn ambiguity(former: &str, name: &str, candidates: &[TopicCandidate]) -> ControlError {
-    let renamed = if name == former { String::new() } else { format!(" --as {name}") };
+    let renamed = if name == former { Message::default() } else { message!(" --as {name}") };
     let describe = |it: &TopicCandidate| {
         let time = timestamp_text(it.time.get());
-        format!(
+        message!(
             "the one with {} records in {} partitions until {time} with `millrace restore --topic {former}{renamed} \
              --point {}`",
-            it.records, it.partitions, it.point
+            it.records,
+            it.partitions,
+            it.point
         )
     };
-    let choices: Vec<String> = candidates.iter().map(describe).collect();
-    let reason = format!("{} deleted topics had the name {former}; restore {}", choices.len(), choices.join(", or "));
+    let choices: Vec<Message> = candidates.iter().map(describe).collect();
+    let reason = message!(
+        "{} deleted topics had the name {former}; restore {}",
+        choices.len(),
+        Message::join(&choices, ", or ")
+    );
     refusal(ErrorKind::Conflict, reason)
 }
 
@@ -266,7 +274,7 @@ impl RestoreService {
             jobs.retain(|_, job| is_running(job));
         }
         if jobs.len() >= MOST_JOBS || jobs.get(&name).is_some_and(is_running) {
-            let reason = format!("this node is still restoring {name} or too many other topics; wait for that");
+            let reason = message!("this node is still restoring {name} or too many other topics; wait for that");
             return Err(refusal(ErrorKind::Conflict, reason));
         }
         let ((ended, outcome), copied) = (watch::channel(None), Arc::<AtomicU64>::default());

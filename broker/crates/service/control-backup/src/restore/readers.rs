@@ -11,7 +11,7 @@ use millrace_client::{Client, ClientError, CoordinatorKind, GroupOffset, Retry};
 use millrace_control::Guard;
 use millrace_coordinator::share_state::{self, ShareStates, StateError, StateKey};
 use millrace_metadata::NewTopic;
-use millrace_model::{PartitionId, TopicId, TopicPartition, join_all};
+use millrace_model::{Message, PartitionId, TopicId, TopicPartition, join_all, message};
 use millrace_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,10 +108,10 @@ impl Readers {
             if let Some(error) = reader.error.as_ref().filter(|_| !reader.is_stored) {
                 let offsets: Vec<String> =
                     reader.offsets.iter().map(|it| format!("{} in partition {}", it.offset, it.partition)).collect();
-                answer.warnings.push(format!(
+                answer.warnings.push(message!(
                     "the offsets of the group {group} are not restored: {error}; stop its members, and set them with \
                      `millrace group seek`: {}",
-                    offsets.join(", ")
+                    Message::own(offsets.join(", "))
                 ));
             } else if reader.is_queue {
                 answer.queues.push(group.to_string());
@@ -120,9 +120,10 @@ impl Readers {
             }
         }
         if self.forbidden > 0 {
-            answer.warnings.push(format!(
+            answer.warnings.push(message!(
                 "the offsets of {} of its groups are not restored, because that needs READ on the group and on {}",
-                self.forbidden, answer.topic
+                self.forbidden,
+                answer.topic
             ));
         }
     }

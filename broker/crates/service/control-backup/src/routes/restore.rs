@@ -4,7 +4,7 @@ use crate::RestoreService;
 use millrace_access::Operation::Alter;
 use millrace_api::{RestoreTopicAnswer, RestoreTopicRequest};
 use millrace_http::Rule::Cluster;
-use millrace_http::{Answer, Call, Content, Route, json, to_service, with_warnings};
+use millrace_http::{Answer, Call, Content, Route, json, to_service, with_messages};
 use std::sync::Arc;
 
 impl RestoreService {
@@ -24,5 +24,6 @@ impl RestoreService {
 
 async fn restore(service: Arc<RestoreService>, call: Call) -> Answer {
     let request = call.json().await?;
-    Ok(with_warnings(json(&service.restore_topic(&call.caller, call.name(), request).await?)))
+    let answer = service.restore_topic(&call.caller, call.name(), request).await?;
+    Ok(with_messages(json(&answer), answer.warnings))
 }

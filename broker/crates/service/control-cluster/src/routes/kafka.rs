@@ -8,6 +8,7 @@ use millrace_http::Rule::Each;
 use millrace_http::{
     Answer, ApiError, Body, Call, Content, IntoResponse, KafkaGate, Response, Route, header, json, to_service,
 };
+use millrace_model::message;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,7 @@ async fn relay(service: Arc<ClusterService>, call: Call) -> Answer {
     let request = body(&call).await?;
     let RelayQuery { broker } = call.query()?;
     if call.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != BYTES) {
-        return Err(ApiError::new(ErrorKind::NotJson, format!("the body needs the header Content-Type: {BYTES}")));
+        return Err(ApiError::new(ErrorKind::NotJson, message!("the body needs the header Content-Type: {BYTES}")));
     }
     let KafkaGate { mut opened, mut stopped } = call.context.kafka.clone();
     if !matches!(tokio::time::timeout(OPENING, opened.wait_for(|it| *it)).await, Ok(Ok(_))) || *stopped.borrow() {
@@ -57,13 +58,13 @@ async fn relay(service: Arc<ClusterService>, call: Call) -> Answer {
 async fn body(call: &Call) -> Result<Bytes, ApiError> {
     let (mut chunks, mut body) = (call.chunks(), Vec::new());
     while let Some(chunk) = chunks.next().await {
-        let incomplete = |error| ApiError::new(ErrorKind::InvalidRequest, format!("the body is incomplete: {error}"));
+        let incomplete = |error| ApiError::new(ErrorKind::InvalidRequest, message!("the body is incomplete: {error}"));
         let chunk = chunk.map_err(incomplete)?;
         if body.len() + chunk.len() > LARGEST {
             drop(body);
             call.counted().into_iter().for_each(|counted| counted.keep_only(0));
             call.discard(chunks).await;
-            let error = format!("a Kafka request can have {LARGEST} bytes on the HTTP port; use a Kafka port");
+            let error = message!("a Kafka request can have {LARGEST} bytes on the HTTP port; use a Kafka port");
             return Err(ApiError::new(ErrorKind::TooLarge, error));
         }
         body.extend_from_slice(&chunk);

@@ -8,6 +8,7 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Cluster, Each};
 use millrace_http::{Answer, ApiError, Call, Content, Route, counted, json, select_by, to, to_service};
+use millrace_model::{Message, message};
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ async fn status(service: Arc<ClusterService>, call: Call) -> Answer {
 async fn problems(call: Call) -> Answer {
     let (known, given) = (["scope", "search", "offset", "limit"], call.query::<Vec<(String, String)>>()?);
     if let Some((name, _)) = given.iter().find(|(name, _)| !known.contains(&name.as_str())) {
-        let error = format!("the parameter `{name:.100}` is unknown; use {}", known.join(", "));
+        let error = message!("the parameter `{name:.100}` is unknown; use {}", Message::own(known.join(", ")));
         return Err(ApiError::new(ErrorKind::InvalidRequest, error));
     }
     let ProblemsQuery { scope } = call.query()?;

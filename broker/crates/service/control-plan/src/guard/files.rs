@@ -6,6 +6,7 @@ use millrace_access::{Caller, Operation, Resource, Right, rights};
 use millrace_control::ControlError;
 use millrace_files::topic::TopicFile;
 use millrace_metadata::{Attachment, Delta, Image, Topic, chains, stops_dependents};
+use millrace_model::{Message, message};
 
 impl FileGuard<'_> {
     /// Decides whether a file may be compared with a topic. The refusal does not show a stranger whether the topic exists.
@@ -128,14 +129,14 @@ impl FileGuard<'_> {
     }
 
     /// Returns a warning if the owner of a plugin lacks a right that it needs only after a change.
-    fn stop_of(&self, images: [&Image; 2], topic: &str, attachment: &Attachment) -> Option<String> {
+    fn stop_of(&self, images: [&Image; 2], topic: &str, attachment: &Attachment) -> Option<Message> {
         let owner = attachment.owner.as_ref()?;
         let name = &attachment.follow.as_ref()?.name;
         let [before, after] = images.map(|it| rights::of_attachment(it, topic, rights::input(it, topic), attachment));
         let lacks = |it: &Right| !before.contains(it) && !self.may(&owner.into(), it.operation, it.resource());
         let missing = after.into_iter().find(lacks)?;
         let principal = owner.principal.escape_debug();
-        Some(format!(
+        Some(message!(
             "the plugin {name} of {topic} will stop, because its owner {principal} lacks {missing}; grant the right, or change a \
              setting of that plugin to take it over"
         ))

@@ -4,7 +4,8 @@
 //! nothing, and neither does the removal of a whole chain.
 
 use super::configs::only_loses_entries;
-use itertools::Itertools as _;
+use millrace_model::{Message, message};
+
 use millrace_api::{Hazard, HazardKind};
 use millrace_connect::transform_attachment;
 use millrace_connector_config::{Action, ConnectorSettings};
@@ -55,7 +56,8 @@ fn routes<'a>(image: &'a Image, file: &str) -> Vec<Route<'a>> {
 pub(super) async fn of_plugins(store: &dyn PluginStore, file: &str, before: &Image, after: &Image) -> Vec<Hazard> {
     let old_routes = routes(before, file);
     let new_routes = routes(after, file);
-    let mut comparison = Comparison::new(store, file);
+    let subject = Message::from(file.to_owned());
+    let mut comparison = Comparison::new(store, &subject);
     for new in &new_routes {
         // Of several routes to one topic, the most similar one is the predecessor.
         let shared = |old: &&Route<'_>| {
@@ -64,7 +66,7 @@ pub(super) async fn of_plugins(store: &dyn PluginStore, file: &str, before: &Ima
         };
         if let Some(old) = old_routes.iter().filter(|old| old.to == new.to).max_by_key(shared) {
             comparison.is_further_route = new_routes.iter().any(|route| route.has_all_of(old));
-            comparison.compare(&old.steps, &new.steps, &format!("the consumers of {}", new.to)).await;
+            comparison.compare(&old.steps, &new.steps, &message!("the consumers of {}", new.to)).await;
         }
     }
     comparison.hazards
@@ -77,10 +79,10 @@ pub(super) async fn of_connectors(store: &dyn PluginStore, before: &Image, after
         let Some(new) = after.connector(&old.name).filter(|new| new.spec != old.spec) else { continue };
         let old_steps = transforms(&old.spec);
         let new_steps = transforms(&new.spec);
-        let subject = format!("connector {}", old.name);
+        let subject = message!("connector {}", old.name);
         let mut comparison = Comparison::new(store, &subject);
-        let readers = "the readers of its results";
-        comparison.compare(&Vec::from_iter(&old_steps), &Vec::from_iter(&new_steps), readers).await;
+        let readers = message!("the readers of its results");
+        comparison.compare(&Vec::from_iter(&old_steps), &Vec::from_iter(&new_steps), &readers).await;
         hazards.extend(comparison.hazards);
         hazards.extend(super::selections::widened(&subject, &old.spec.settings, &new.spec.settings));
     }
@@ -109,7 +111,7 @@ fn transforms(spec: &ConnectorSpec) -> Vec<Attachment> {
 /// Compares the routes of one topic file or connector.
 struct Comparison<'a> {
     store: &'a dyn PluginStore,
-    subject: &'a str,
+    subject: &'a Message,
     /// True if the old route remains beside the new one. Its filters then say nothing about the records of the new one.
     is_further_route: bool,
     /// The steps that have a hazard. Several routes can have the same step.
@@ -118,12 +120,12 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    fn new(store: &'a dyn PluginStore, subject: &'a str) -> Self {
+    fn new(store: &'a dyn PluginStore, subject: &'a Message) -> Self {
         Self { store, subject, is_further_route: false, reported: Vec::new(), hazards: Vec::new() }
     }
 
     /// Adds the hazards of one route. `readers` names those at its end.
-    async fn compare(&mut self, old: &[&Attachment], new: &[&Attachment], readers: &str) {
+    async fn compare(&mut self, old: &[&Attachment], new: &[&Attachment], readers: &Message) {
         let mut added = new.to_vec();
         added.retain(|step| !has(old, step));
         for &gone in old {
@@ -150,7 +152,7 @@ impl<'a> Comparison<'a> {
         gone: &Attachment,
         successor: Option<&Attachment>,
         route: &[&Attachment],
-        readers: &str,
+        readers: &Message,
     ) -> Option<Hazard> {
         let effects = self.effects(gone).await;
         let effects = effects.as_ref();
@@ -158,7 +160,7 @@ impl<'a> Comparison<'a> {
         if !is_known && (self.is_further_route || is_aggregate(gone) || !may_hide(gone, effects)) {
             return None;
         }
-        let plugin = format!("{} of {}", gone.plugin.name, self.subject);
+        let plugin = message!("{} of {}", gone.plugin.name, self.subject);
         let has_allow_list = effects.is_some_and(|effects| effects.allow_list);
 
         let mut shown = Hidden::by(gone, effects);
@@ -167,14 +169,14 @@ impl<'a> Comparison<'a> {
                 shown.remove(&Hidden::by(step, self.effects(step).await.as_ref()));
             }
             if !shown.is_empty() {
-                return Some(self.hazard(true, format!("{readers} get {}, which {plugin} has hidden", shown.names())));
+                return Some(self.hazard(true, message!("{readers} get {}, which {plugin} has hidden", shown.names())));
             }
             if !has_allow_list {
                 return None;
             }
         }
         let Some(successor) = successor else {
-            return Some(self.hazard(true, format!("{plugin} is removed, so {readers} get what it may have hidden")));
+            return Some(self.hazard(true, message!("{plugin} is removed, so {readers} get what it may have hidden")));
         };
         if successor.config == gone.config {
             return None;
@@ -183,10 +185,10 @@ impl<'a> Comparison<'a> {
         // A shorter list of the fields that remain shows less. Of any other config, that is not known.
         let keeps_list = has_allow_list && self.effects(successor).await.is_some_and(|effects| effects.allow_list);
         if !keeps_list && !is_query(gone) && only_loses_entries(&gone.config, &successor.config) {
-            let text = format!("{plugin} loses a part of its config, so {readers} may get what it has hidden");
+            let text = message!("{plugin} loses a part of its config, so {readers} may get what it has hidden");
             return Some(self.hazard(true, text));
         }
-        let text = format!("{plugin} gets another config, so {readers} may get what it has hidden");
+        let text = message!("{plugin} gets another config, so {readers} may get what it has hidden");
         (is_known || gone.stage == Stage::Fetch).then(|| self.hazard(false, text))
     }
 
@@ -196,7 +198,7 @@ impl<'a> Comparison<'a> {
         gone: &Attachment,
         successor: Option<&Attachment>,
         later: &[&Attachment],
-        readers: &str,
+        readers: &Message,
     ) -> Option<Hazard> {
         let (omitted, change) = match successor {
             None => (true, "is removed"),
@@ -209,12 +211,13 @@ impl<'a> Comparison<'a> {
         for step in later {
             let paths = self.effects(step).await.and_then(|effects| effects.hides).unwrap_or_default();
             if !paths.is_empty() {
-                let text = format!(
+                let text = message!(
                     "{} of {} {change}, so {} after it may no longer find {}, and {readers} get what it has hidden",
                     gone.plugin.name,
                     self.subject,
                     step.plugin.name,
-                    Hidden { paths, ..Hidden::default() }.names()
+                    Hidden { paths, ..Hidden::default() }.names(),
+                    change = Message::from(change)
                 );
                 return Some(self.hazard(omitted, text));
             }
@@ -222,8 +225,8 @@ impl<'a> Comparison<'a> {
         None
     }
 
-    fn hazard(&self, omitted: bool, text: String) -> Hazard {
-        Hazard { topic: self.subject.to_owned(), kind: HazardKind::Exposure, omitted, count: None, text }
+    fn hazard(&self, omitted: bool, text: Message) -> Hazard {
+        Hazard { topic: self.subject.to_string(), kind: HazardKind::Exposure, omitted, count: None, text }
     }
 
     async fn effects(&self, step: &Attachment) -> Option<Effects> {
@@ -291,13 +294,14 @@ impl Hidden {
         self.tags.retain(|tag| !other.tags.contains(tag));
     }
 
-    fn names(&self) -> String {
-        let path = |path: &Vec<String>| if path.is_empty() { "the whole value".to_owned() } else { path.join(".") };
+    fn names(&self) -> Message {
+        let path =
+            |path: &Vec<String>| if path.is_empty() { "the whole value".into() } else { Message::from(path.join(".")) };
         let key_path = |path: &Vec<String>| {
-            if path.is_empty() { "the key".to_owned() } else { format!("{} of the key", path.join(".")) }
+            if path.is_empty() { "the key".into() } else { message!("{} of the key", path.join(".")) }
         };
-        let tagged = self.tags.iter().map(|tag| format!("the fields with the tag {tag}"));
-        self.paths.iter().map(path).chain(self.key_paths.iter().map(key_path)).chain(tagged).join(", ")
+        let tagged = self.tags.iter().map(|tag| message!("the fields with the tag {tag}"));
+        Message::join(self.paths.iter().map(path).chain(self.key_paths.iter().map(key_path)).chain(tagged), ", ")
     }
 }
 
@@ -307,22 +311,22 @@ pub(super) fn of_denials(before: &Security, after: &Security) -> Vec<Hazard> {
         return Vec::new();
     }
     let is_denial = |acl: &Acl| acl.rule.permission == Permission::Deny;
-    let hazard = |principal: &str, loss: String| {
+    let hazard = |principal: &str, loss: Message| {
         let topic =
             Subject::of_principal(principal).map_or_else(|| principal.to_owned(), |subject| subject.to_string());
-        let text = format!("the {topic} {loss}");
+        let text = message!("the {topic} {loss}");
         Hazard { topic, kind: HazardKind::Exposure, omitted: true, count: None, text }
     };
     let remaining: BTreeSet<Acl> = after.acls.all().into_iter().filter(is_denial).collect();
     let mut hazards = Vec::new();
     for acl in before.acls.all().into_iter().filter(|acl| is_denial(acl) && !remaining.contains(acl)) {
-        let loss = format!("is no longer denied {} by `{}`", operation_name(acl.rule.operation), show_rule(&acl));
+        let loss = message!("is no longer denied {} by `{}`", operation_name(acl.rule.operation), show_rule(&acl));
         hazards.push(hazard(&acl.rule.principal, loss));
     }
     for (user, roles) in before.roles.iter() {
         let left = roles.iter().filter(|role| after.roles_of(user).all(|kept| kept != role.as_str()));
         for role in left.filter(|role| remaining.iter().any(|acl| acl.rule.principal == **role)) {
-            hazards.push(hazard(user, format!("leaves {role}, so the denials of that role no longer apply to it")));
+            hazards.push(hazard(user, message!("leaves {role}, so the denials of that role no longer apply to it")));
         }
     }
     hazards

@@ -18,6 +18,7 @@ use millrace_control::requests::refusal;
 use millrace_control::{ControlError, PluginStore};
 use millrace_files::query::Definition;
 use millrace_metadata::{Command, ContentHash, Delta, Image, Query, Topic, topic_of_file};
+use millrace_model::{Message, message};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -81,7 +82,7 @@ impl Hazards<'_> {
         let topics: Vec<&Topic> = changelogs.iter().filter_map(|name| Some(&**self.image.topic(name)?)).collect();
         hazard.count = records::stored_in(deletions, &topics).await;
         if let Some(count) = hazard.count.filter(|count| *count > 0) {
-            hazard.text = format!("{} (the state has up to {count} entries)", hazard.text);
+            hazard.text = message!("{} (the state has up to {count} entries)", hazard.text);
         }
         hazard
     }
@@ -106,7 +107,7 @@ fn states_of_deleted(topic: &Topic, image: &Image) -> Option<(Hazard, Vec<String
         let aggregates = input.followers().filter(|(_, step)| step.query.is_none() && step.state_bytes.is_some());
         changelogs.extend(aggregates.map(|(_, step)| step.changelog(&input.name)));
     }
-    let text = format!("{name} is deleted with the state of its query or its plugins");
+    let text = message!("{name} is deleted with the state of its query or its plugins");
     let hazard = Hazard { topic: name.clone(), kind: HazardKind::State, omitted: false, count: None, text };
     (!changelogs.is_empty()).then_some((hazard, changelogs))
 }
@@ -127,7 +128,7 @@ fn state_of_query(name: &str, before: &Image, after: &Image) -> Option<(Hazard, 
     }
     let omitted = new.is_none_or(|new| only_loses_settings(&old.query, &new.query));
     let change = if new.is_some() { "starts over" } else { "is removed" };
-    let text = format!("the query of {name} {change}, and its state is deleted");
+    let text = message!("the query of {name} {change}, and its state is deleted", change = Message::from(change));
     Some((Hazard { topic: name.to_owned(), kind: HazardKind::State, omitted, count: None, text }, changelogs))
 }
 
@@ -145,23 +146,24 @@ fn only_loses_settings(old: &Query, new: &Query) -> bool {
 ///
 /// # Errors
 /// Fails with a line for each such hazard.
-pub fn refuse_omissions(hazards: &[Hazard], command: &str) -> Result<(), ControlError> {
-    let lines: Vec<_> = hazards.iter().filter(|hazard| hazard.omitted).map(|hazard| hazard.text.as_str()).collect();
+pub fn refuse_omissions(hazards: &[Hazard], command: &'static str) -> Result<(), ControlError> {
+    let lines: Vec<_> = hazards.iter().filter(|hazard| hazard.omitted).map(|hazard| &hazard.text).collect();
     if lines.is_empty() {
         return Ok(());
     }
-    let reason = format!(
+    let reason = message!(
         "nothing has changed, because the files would destroy or expose data by what they leave out:\n  {}\n\
          Write what is missing into the files; `millrace plan` shows it. If the removal is intended, use \
          `millrace {command} --allow-removal`",
-        lines.join("\n  ")
+        Message::join(lines, "\n  "),
+        command = Message::from(command)
     );
     Err(ControlError::Other { kind: ErrorKind::Conflict, reason })
 }
 
 /// Returns a text that identifies a change of an image, with the dependents that it stops. Counts have no part in it, because
 /// producers go on.
-pub fn version(image: &Image, differences: &[Difference], hazards: &[Hazard], stops: &[String]) -> String {
+pub fn version(image: &Image, differences: &[Difference], hazards: &[Hazard], stops: &[Message]) -> String {
     let names =
         differences.iter().map(|difference| &difference.topic).chain(hazards.iter().map(|hazard| &hazard.topic));
     let topics: Vec<_> = names.map(|name| Some(image.topic(name)?.id.get().to_string())).collect();
@@ -174,8 +176,7 @@ impl Plan {
     /// Returns the [`version`] of a plan that was made for this image.
     pub fn version(&self, image: &Image) -> String {
         let stops = self.commands.iter().flat_map(|command| stopped_dependents(image, command));
-        let stops: Vec<_> = stops.map(|stop| stop.to_string()).collect();
-        version(image, &self.differences, &self.hazards, &stops)
+        version(image, &self.differences, &self.hazards, &Vec::from_iter(stops))
     }
 }
 

@@ -8,6 +8,7 @@ use millrace_api::reports::ReportRequest;
 use millrace_api::{Hazard, HazardKind};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_metadata::{Image, Topic};
+use millrace_model::message;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -25,9 +26,9 @@ pub(super) async fn lost(deletions: &Deletions<'_>, after: &Image) -> Vec<Hazard
             let name = &source.name;
             let grows = after.topic_by_id(source.id).is_some_and(|new| new.partitions.len() > source.partitions.len());
             let change = if !planned.is_some_and(is_ordered) {
-                format!("a queue of {name} no longer delivers the jobs of each key in order")
+                message!("a queue of {name} no longer delivers the jobs of each key in order")
             } else if grows {
-                format!(
+                message!(
                     "a queue keeps the order of each key of {name} only within a partition, so with more partitions a new job \
                      can overtake an unfinished job of its key; stop the producers and let the queue finish its jobs first"
                 )
@@ -36,7 +37,7 @@ pub(super) async fn lost(deletions: &Deletions<'_>, after: &Image) -> Vec<Hazard
             };
             let count = unfinished(deletions, group, topic).await;
             let text = match count {
-                Some(jobs) => format!("{change} (up to {jobs} jobs are unfinished)"),
+                Some(jobs) => message!("{change} (up to {jobs} jobs are unfinished)"),
                 None => change,
             };
             let omitted = planned.is_none_or(|configs| !configs.contains_key(ORDER));

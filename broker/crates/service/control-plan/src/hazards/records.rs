@@ -8,6 +8,7 @@ use millrace_config::kafka_keys::TopicSettings;
 use millrace_config::units::{exact_bytes, exact_period};
 use millrace_control::stats::count;
 use millrace_metadata::{HOLD_RETENTION, Image, Topic};
+use millrace_model::{Message, message};
 use tokio::time::Instant;
 
 /// Returns a hazard for each topic that has records, and keeps fewer of them after a change.
@@ -50,21 +51,21 @@ fn total(offsets: &DeletedOffsets) -> u64 {
     offsets.values().map(|range| count(range.end - range.start)).sum()
 }
 
-fn hazard(topic: &Topic, omitted: bool, count: Option<u64>, text: String) -> Hazard {
+fn hazard(topic: &Topic, omitted: bool, count: Option<u64>, text: Message) -> Hazard {
     Hazard { topic: topic.name.clone(), kind: HazardKind::Records, omitted, count, text }
 }
 
 const UNKNOWN: &str = "its records cannot be counted now, because a leader does not answer";
 
 /// Returns the hazard of a change that can delete all records of a topic.
-async fn of_all(deletions: &Deletions<'_>, topic: &Topic, change: &str) -> Option<Hazard> {
+async fn of_all(deletions: &Deletions<'_>, topic: &Topic, change: &'static str) -> Option<Hazard> {
     let records = stored_in(deletions, &[topic]).await;
     let loss = match records {
         Some(0) => return None,
-        Some(records) => format!("up to {records} records are lost"),
-        None => UNKNOWN.to_owned(),
+        Some(records) => message!("up to {records} records are lost"),
+        None => UNKNOWN.into(),
     };
-    Some(hazard(topic, false, records, format!("{} {change}: {loss}", topic.name)))
+    Some(hazard(topic, false, records, message!("{} {change}: {loss}", topic.name, change = Message::from(change))))
 }
 
 async fn of_configs(deletions: &Deletions<'_>, topic: &Topic, after: &Image, until: Instant) -> Option<Hazard> {
@@ -81,27 +82,31 @@ async fn of_configs(deletions: &Deletions<'_>, topic: &Topic, after: &Image, unt
         .ok()
         .is_none_or(|complete| keeps_less(&complete, &new) || deletes_history(&new) && !deletes_history(&complete));
 
-    let change = format!("{} {}", topic.name, changes(&old, &new).join(", and "));
+    let change = message!("{} {}", topic.name, Message::join(changes(&old, &new), ", and "));
     let logs = deletions.stats.logs(deletions.image, &[topic]).await;
     let Some(leaders) = deletions.leaders(topic, &logs) else {
-        return Some(hazard(topic, omitted, None, format!("{change}: {UNKNOWN}")));
+        return Some(hazard(topic, omitted, None, message!("{change}: {UNKNOWN}")));
     };
     let all = total(&stored(&leaders));
     let expired = total(&deletions.expired(topic, &new, &leaders, until).await);
     let loss = match expired {
         _ if all == 0 => return None,
-        0 => format!("none of its {all} records is deleted at once, but they are deleted earlier"),
-        _ => format!("up to {expired} of its {all} records are deleted at once"),
+        0 => message!("none of its {all} records is deleted at once, but they are deleted earlier"),
+        _ => message!("up to {expired} of its {all} records are deleted at once"),
     };
-    Some(hazard(topic, omitted, Some(expired), format!("{change}: {loss}")))
+    Some(hazard(topic, omitted, Some(expired), message!("{change}: {loss}")))
 }
 
 /// Says in which ways a topic keeps less.
-fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<String> {
+fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<Message> {
     let mut changes = Vec::new();
     if let Some(age) = new.deleted_after_ms().filter(|age| old.deleted_after_ms().is_none_or(|old| *age < old)) {
         let before = old.deleted_after_ms().map_or_else(|| "for ever".to_owned(), |ms| exact_period(ms.unsigned_abs()));
-        changes.push(format!("keeps records for {} instead of {before}", exact_period(age.unsigned_abs())));
+        changes.push(message!(
+            "keeps records for {} instead of {before}",
+            exact_period(age.unsigned_abs()),
+            before = Message::own(before)
+        ));
     }
     if size_limit(new) < size_limit(old) {
         let size = |bytes: u64| match exact_bytes(bytes) {
@@ -109,17 +114,21 @@ fn changes(old: &TopicSettings, new: &TopicSettings) -> Vec<String> {
             text if text.ends_with('B') => text,
             text => format!("{text}B"),
         };
-        changes.push(format!("keeps {} in each partition instead of {}", size(size_limit(new)), size(size_limit(old))));
+        changes.push(message!(
+            "keeps {} in each partition instead of {}",
+            size(size_limit(new)),
+            Message::own(size(size_limit(old)))
+        ));
     }
     if new.compact && !old.compact {
-        changes.push("is compacted, so it keeps only the last record of each key".to_owned());
+        changes.push("is compacted, so it keeps only the last record of each key".into());
     } else if new.compact && new.min_compaction_lag < old.min_compaction_lag {
-        changes.push("is compacted earlier, because of min.compaction.lag.ms".to_owned());
+        changes.push("is compacted earlier, because of min.compaction.lag.ms".into());
     } else if new.compact && new.delete_retention < old.delete_retention {
-        changes.push("deletes its tombstones earlier, because of delete.retention.ms".to_owned());
+        changes.push("deletes its tombstones earlier, because of delete.retention.ms".into());
     }
     if deletes_history(new) && !deletes_history(old) {
-        changes.push("deletes its history in the bucket".to_owned());
+        changes.push("deletes its history in the bucket".into());
     }
     changes
 }
@@ -162,11 +171,11 @@ async fn of_hold(
     };
     let jobs = losing.iter().map(|(_, jobs)| *jobs).sum::<Option<u64>>().filter(|_| readers.has_all);
     let loss = match jobs {
-        Some(jobs) if is_at_once => format!("up to {jobs} unfinished jobs are deleted at once"),
-        Some(jobs) => format!("up to {jobs} unfinished jobs are deleted when they reach it"),
-        None => "its unfinished jobs cannot be counted now, because a broker does not answer".to_owned(),
+        Some(jobs) if is_at_once => message!("up to {jobs} unfinished jobs are deleted at once"),
+        Some(jobs) => message!("up to {jobs} unfinished jobs are deleted when they reach it"),
+        None => "its unfinished jobs cannot be counted now, because a broker does not answer".into(),
     };
-    let text = format!("a queue no longer holds back the retention of {}: {loss}", topic.name);
+    let text = message!("a queue no longer holds back the retention of {}: {loss}", topic.name);
     Some(hazard(topic, omitted, jobs.map(|jobs| if is_at_once { jobs } else { 0 }), text))
 }
 

@@ -4,6 +4,7 @@
 use millrace_api::{Hazard, HazardKind};
 use millrace_config::kafka_keys::list_items;
 use millrace_metadata::Settings;
+use millrace_model::{Message, message};
 
 /// What the items of a list stand for.
 #[derive(PartialEq, Eq)]
@@ -25,7 +26,7 @@ fn list_of(key: &str) -> Option<(List, &str)> {
 }
 
 /// Returns a hazard for each list of hidden items that loses one, and for each list of shown items that is removed.
-pub(super) fn widened(subject: &str, old: &Settings, new: &Settings) -> Vec<Hazard> {
+pub(super) fn widened(subject: &Message, old: &Settings, new: &Settings) -> Vec<Hazard> {
     let mut hazards = Vec::new();
     for (key, value) in old {
         let Some(list) = list_of(key) else { continue };
@@ -36,8 +37,8 @@ pub(super) fn widened(subject: &str, old: &Settings, new: &Settings) -> Vec<Haza
             List::Shown => list_items(value).next().is_some() && remaining.is_empty(),
         };
         if is_wider {
-            let text = format!("the readers of the results of {subject} get what its setting {key} has hidden");
-            let topic = subject.to_owned();
+            let text = message!("the readers of the results of {subject} get what its setting {key} has hidden");
+            let topic = subject.to_string();
             hazards.push(Hazard { topic, kind: HazardKind::Exposure, omitted: true, count: None, text });
         }
     }

@@ -6,7 +6,7 @@ use millrace_api::Impact;
 use millrace_connect::Connectors;
 use millrace_connector_config::ConnectorSettings;
 use millrace_metadata::{Connector, ConnectorKind, Image, StartAt, Topic, redrive_group};
-use millrace_model::{IntoOrdered as _, Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Message, Offset, PartitionId, message};
 use millrace_plugin_types::ConnectorOffset;
 use millrace_secrets::HIDDEN;
 use millrace_topic_io::TopicError;
@@ -31,7 +31,7 @@ impl Counter<'_> {
                     (None, _) => "it is deleted; a new sink with its name would continue at its offsets",
                     _ => "it no longer reads the topic, but its offsets remain",
                 };
-                impacts.push(self.impact(subject(old, &topic), reason.to_owned(), counts).await);
+                impacts.push(self.impact(subject(old, &topic), reason.into(), counts).await);
             }
             if new.is_some() {
                 impacts.extend(self.of_deleted_outputs(old, after).await);
@@ -40,11 +40,11 @@ impl Counter<'_> {
                 impacts.extend(self.of_inbox(subject(old, topic), (topic, &old.group()), after).await);
             }
             if new.is_none() && old.spec.kind == ConnectorKind::Source {
-                let reason = "it is deleted; a new source with its name would continue at its offsets".to_owned();
-                impacts.push(harmless(format!("the source {}", old.name), reason));
+                let reason = "it is deleted; a new source with its name would continue at its offsets".into();
+                impacts.push(harmless(message!("the source {}", old.name), reason));
             }
             for impact in impacts.iter_mut().skip(first).filter(|_| !sees(&old.name)) {
-                impact.subject = format!("the connector {HIDDEN}");
+                impact.subject = message!("the connector {HIDDEN}");
             }
         }
         for new in after.connectors() {
@@ -65,9 +65,13 @@ impl Counter<'_> {
     /// Returns an impact for each deleted topic to which a connector writes its records or its dead letters.
     async fn of_deleted_outputs(&self, connector: &Connector, after: &Image) -> Vec<Impact> {
         let deleted = |name: &String| self.image.topic(name).filter(|_| after.topic(name).is_none());
-        let subject = format!("the connector {}", connector.name);
-        let reason = |role, topic: &Topic| {
-            format!("{role} {} is deleted; it creates the topic again without its configs, or stops", topic.name)
+        let subject = message!("the connector {}", connector.name);
+        let reason = |role: &'static str, topic: &Topic| {
+            message!(
+                "{role} {} is deleted; it creates the topic again without its configs, or stops",
+                topic.name,
+                role = Message::from(role)
+            )
         };
         let mut impacts = Vec::new();
         let dead_letters = settings(connector).dead_letter_topic;
@@ -94,8 +98,8 @@ impl Counter<'_> {
                 let records = connectors.uncopied(topic, original).await?;
                 Ok([Count::default(), Count { records, is_bound: records > 0 }])
             };
-            let reason = "the topic gets no more records of its original".to_owned();
-            impacts.push(self.impact(format!("the mirror of {}", topic.name), reason, counts).await);
+            let reason = "the topic gets no more records of its original".into();
+            impacts.push(self.impact(message!("the mirror of {}", topic.name), reason, counts).await);
         }
         impacts
     }
@@ -113,8 +117,8 @@ impl Counter<'_> {
         };
         let reason = match (twin, start_of(sink)) {
             (Some(twin), _) => of_twin(twin),
-            (None, StartAt::Now) => "it continues at its saved offsets, or else begins at the end".to_owned(),
-            (None, _) => "it continues at its saved offsets, or else delivers all stored records".to_owned(),
+            (None, StartAt::Now) => "it continues at its saved offsets, or else begins at the end".into(),
+            (None, _) => "it continues at its saved offsets, or else delivers all stored records".into(),
         };
         self.impact(subject(sink, topic), reason, counts).await
     }
@@ -124,7 +128,7 @@ impl Counter<'_> {
     }
 
     /// Only a source knows what its offsets mean. It can repeat at most what `writer` has written.
-    async fn of_source(&self, source: &Connector, writer: &Connector, reason: String) -> Impact {
+    async fn of_source(&self, source: &Connector, writer: &Connector, reason: Message) -> Impact {
         let counts = async {
             let mut stored = Count { records: 0, is_bound: true };
             for topic in writer.topics.iter().filter_map(|name| self.image.topic(name)) {
@@ -132,7 +136,7 @@ impl Counter<'_> {
             }
             Ok([stored, Count::default()])
         };
-        self.impact(format!("the source {}", source.name), reason, counts).await
+        self.impact(message!("the source {}", source.name), reason, counts).await
     }
 
     /// Returns the impacts of other offsets of a connector. Without `wanted`, all are deleted.
@@ -145,7 +149,7 @@ impl Counter<'_> {
             if connector.spec.kind == ConnectorKind::Source {
                 let reason =
                     "its topics have that many records, and keep them; only the source knows what its offsets mean"
-                        .to_owned();
+                        .into();
                 let impact = self.of_source(connector, connector, reason).await;
                 return vec![Impact { skipped: impact.skipped.filter(|_| wanted.is_none()), ..impact }];
             }
@@ -167,15 +171,15 @@ impl Counter<'_> {
                     };
                     self.moved_from(&topic, &before, &after).await
                 };
-                let mut reason = String::from(match connector.spec.plugin.is_iceberg() {
+                let mut reason = Message::from(match connector.spec.plugin.is_iceberg() {
                     true => "it continues at the new offsets, and its table keeps the rows that it has",
                     false => "it continues at the new offsets, unless its target system stores its own offsets",
                 });
                 if let Some(dead_letters) = settings(connector).dead_letter_topic {
-                    let skip = format!("`millrace dead-letters redrive {dead_letters} --skip`");
-                    reason += &format!(
+                    let skip = message!("`millrace dead-letters redrive {dead_letters} --skip`");
+                    reason.push(&message!(
                         "; before you resume it, {skip} skips the dead letters of the records that it reads again"
-                    );
+                    ));
                 }
                 impacts.push(self.impact(subject(connector, &topic), reason, counts).await);
             }
@@ -184,12 +188,12 @@ impl Counter<'_> {
     }
 }
 
-fn subject(sink: &Connector, topic: &Topic) -> String {
-    format!("the sink {} of {}", sink.name, topic.name)
+fn subject(sink: &Connector, topic: &Topic) -> Message {
+    message!("the sink {} of {}", sink.name, topic.name)
 }
 
-fn of_twin(twin: &Connector) -> String {
-    format!("it has the settings of {}, but not its offsets; keep that name to continue at them", twin.name)
+fn of_twin(twin: &Connector) -> Message {
+    message!("it has the settings of {}, but not its offsets; keep that name to continue at them", twin.name)
 }
 
 fn settings(connector: &Connector) -> ConnectorSettings {

@@ -11,7 +11,7 @@ use millrace_config::kafka_keys::{TopicSettings, declared_topics, held_bytes};
 use millrace_control::Guard;
 use millrace_control::stats::{ClusterStats, Logs, count, has_letters_of_connector};
 use millrace_metadata::{Command, Image, Topic};
-use millrace_model::{IntoOrdered as _, NodeId, PartitionId};
+use millrace_model::{IntoOrdered as _, Message, NodeId, PartitionId, message};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,12 +40,12 @@ pub(crate) enum Deletion {
 }
 
 impl Deletion {
-    fn reason(&self, topic: &str) -> String {
+    fn reason(&self, topic: &str) -> Message {
         match self {
-            Self::Topic => format!("{topic} is deleted"),
-            Self::Retention(_) => format!("with its new configs, {topic} no longer keeps these records"),
-            Self::Hold(_) => format!("the queue no longer holds back the retention of {topic} for these records"),
-            Self::History => format!("with remote.log.delete.on.disable, {topic} loses its history in the bucket"),
+            Self::Topic => message!("{topic} is deleted"),
+            Self::Retention(_) => message!("with its new configs, {topic} no longer keeps these records"),
+            Self::Hold(_) => message!("the queue no longer holds back the retention of {topic} for these records"),
+            Self::History => message!("with remote.log.delete.on.disable, {topic} loses its history in the bucket"),
         }
     }
 
@@ -76,7 +76,7 @@ pub struct Deletions<'a> {
 
 impl Deletions<'_> {
     /// Returns a warning for each reader that has not read all offsets of a trim.
-    pub fn of_trim<'a>(&'a self, topic: &'a Topic, deleted: &'a DeletedOffsets) -> BoxFuture<'a, Vec<String>> {
+    pub fn of_trim<'a>(&'a self, topic: &'a Topic, deleted: &'a DeletedOffsets) -> BoxFuture<'a, Vec<Message>> {
         Box::pin(async move {
             let readers = self.stats.readers_for_deletion(self.image, &[topic], ReportRequest::default()).await;
             let counted = readers.for_deletion(self.image, topic).into_iter().map(|reader| {
@@ -85,14 +85,14 @@ impl Deletions<'_> {
             });
             let named = self.named(topic, counted.collect()).into_iter();
             let warnings = named.map(|(subject, offsets)| match offsets {
-                Some(offsets) => format!("{subject} has not read {offsets} of these offsets"),
-                None => format!("{subject} has not read all of these offsets"),
+                Some(offsets) => message!("{subject} has not read {offsets} of these offsets"),
+                None => message!("{subject} has not read all of these offsets"),
             });
             let silent = readers.unanswered.iter().filter(|it| may_coordinate(self.image, it));
             let mut unknown: Vec<_> =
-                silent.map(|it| format!("the groups of broker {} are not known: {}", it.id, it.reason)).collect();
+                silent.map(|it| message!("the groups of broker {} are not known: {}", it.id, it.reason)).collect();
             if unknown.is_empty() && !readers.has_all {
-                unknown.push(format!("some groups are not known: {NO_COORDINATOR}"));
+                unknown.push(message!("some groups are not known: {NO_COORDINATOR}"));
             }
             warnings.chain(unknown).collect()
         })
@@ -125,11 +125,11 @@ impl Deletions<'_> {
                     .extend(named.map(|(subject, skipped)| skipping(subject, skipped, deletion.reason(&topic.name))));
             }
             for broker in readers.unanswered.iter().filter(|it| may_coordinate(self.image, it)) {
-                let reason = format!("that broker has not answered: {}", broker.reason);
-                impacts.push(skipping(format!("any group that broker {} coordinates", broker.id), None, reason));
+                let reason = message!("that broker has not answered: {}", broker.reason);
+                impacts.push(skipping(message!("any group that broker {} coordinates", broker.id), None, reason));
             }
             if !readers.has_all && !readers.unanswered.iter().any(|it| may_coordinate(self.image, it)) {
-                impacts.push(skipping("any group that is not known".to_owned(), None, NO_COORDINATOR.to_owned()));
+                impacts.push(skipping("any group that is not known".into(), None, NO_COORDINATOR.into()));
             }
             impacts
         })
@@ -153,7 +153,7 @@ impl Deletions<'_> {
                 let skipped = offsets.as_ref().map(|offsets| unread(&reader, offsets));
                 let all = offsets.map(|offsets| offsets.values().map(|it| count(it.end - it.start)).sum::<u64>());
                 let repeated = all.zip(skipped).map(|(all, skipped)| all - skipped);
-                let reason = format!(
+                let reason = message!(
                     "its offsets in {} are deleted, so its next consumers either begin at the start and repeat records, or \
                  at the end and skip those that wait",
                     topic.name
@@ -266,7 +266,7 @@ impl Deletions<'_> {
 
     /// Returns the names of the readers that lose offsets, those that lose most first. One entry without a number stands
     /// for those that are too many, or that the caller may not describe.
-    fn named(&self, topic: &Topic, mut readers: Unread) -> Vec<(String, Option<u64>)> {
+    fn named(&self, topic: &Topic, mut readers: Unread) -> Vec<(Message, Option<u64>)> {
         readers.retain(|(_, offsets)| *offsets != Some(0));
         readers.sort_by_key(|(_, offsets)| std::cmp::Reverse(*offsets));
         let visible = readers.iter().filter(|(reader, _)| {
@@ -279,7 +279,7 @@ impl Deletions<'_> {
         });
         let mut named = Vec::from_iter(visible.take(MAX_NAMED).map(|(it, offsets)| (subject(it, topic), *offsets)));
         if named.len() < readers.len() {
-            named.push(("at least one reader that is not named here".to_owned(), None));
+            named.push(("at least one reader that is not named here".into(), None));
         }
         named
     }
@@ -290,14 +290,14 @@ fn may_coordinate(image: &Image, broker: &UnansweredBroker) -> bool {
     image.broker(NodeId::new(broker.id)).is_some_and(|it| !it.fenced)
 }
 
-fn skipping(subject: String, skipped: Option<u64>, reason: String) -> Impact {
+fn skipping(subject: Message, skipped: Option<u64>, reason: Message) -> Impact {
     Impact { subject, repeated: Some(0), skipped, exact: false, reason, stops: false }
 }
 
-fn subject(reader: &TopicReader, topic: &Topic) -> String {
+fn subject(reader: &TopicReader, topic: &Topic) -> Message {
     let step = topic.follower_of_group(&reader.group);
     if let Some(mark) = step.and_then(|(step, _)| step.query_mark()) {
-        return format!("the step {} of the query of {}", mark.step, mark.topic);
+        return message!("the step {} of the query of {}", mark.step, mark.topic);
     }
     let noun = match reader.kind {
         ReaderKind::Group => "group",
@@ -307,8 +307,8 @@ fn subject(reader: &TopicReader, topic: &Topic) -> String {
         ReaderKind::Redrive => "next redrive of dead letters with the group",
         ReaderKind::Mirror => "mirror",
     };
-    let view = if reader.topic == topic.name { String::new() } else { format!(" on the view {}", reader.topic) };
-    format!("the {noun} {:.250}{view}", reader.group)
+    let view = if reader.topic == topic.name { Message::default() } else { message!(" on the view {}", reader.topic) };
+    message!("the {noun} {:.250}{view}", reader.group, noun = Message::from(noun))
 }
 
 /// Returns the size up to which a group holds back the retention for a topic or a view, or 0.

@@ -17,7 +17,7 @@ use millrace_connect::{Connectors, MirrorError};
 use millrace_control::Guard;
 use millrace_dead_letters::inbox;
 use millrace_metadata::{CONSUMER_OFFSETS, Image, StartAt, Topic};
-use millrace_model::{IntoOrdered as _, Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Message, Offset, PartitionId, message, own_words};
 use millrace_topic_io::{TopicError, TopicIo};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -48,6 +48,7 @@ impl std::ops::Add for Count {
 }
 
 /// The reason why records cannot be counted now.
+#[own_words]
 #[derive(Debug, Error)]
 enum CountError {
     #[error(transparent)]
@@ -99,7 +100,7 @@ impl<'a> Counter<'a> {
     }
 
     /// Waits for the numbers of an impact. If a leader or a coordinator does not answer, the impact says so.
-    async fn impact(&self, subject: String, reason: String, counts: impl Future<Output = Counts>) -> Impact {
+    async fn impact(&self, subject: Message, reason: Message, counts: impl Future<Output = Counts>) -> Impact {
         let counts = timeout_at(self.began + self.io.cluster.stretch(LIMIT), counts).await;
         match counts.unwrap_or(Err(CountError::TimedOut)) {
             Ok([repeated, skipped]) => {
@@ -114,7 +115,7 @@ impl<'a> Counter<'a> {
                 }
             }
             Err(error) => {
-                let reason = format!("{reason} (they cannot be counted now: {error})");
+                let reason = message!("{reason} (they cannot be counted now: {error})");
                 Impact { subject, repeated: None, skipped: None, exact: false, reason, stops: false }
             }
         }
@@ -197,18 +198,18 @@ impl<'a> Counter<'a> {
     }
 
     /// Returns an impact if a reader of a topic remains, and its inbox does not.
-    async fn of_inbox(&self, subject: String, (topic, group): (&Topic, &str), after: &Image) -> Option<Impact> {
+    async fn of_inbox(&self, subject: Message, (topic, group): (&Topic, &str), after: &Image) -> Option<Impact> {
         let name = inbox::name(&topic.name, group);
         if self.image.topic(&name).is_none() || after.topic(&name).is_some() {
             return None;
         }
         let counts = async { Ok([Count::default(), self.unread_in_inbox(topic, group).await?]) };
-        Some(self.impact(subject, "its inbox with redriven records is deleted".to_owned(), counts).await)
+        Some(self.impact(subject, "its inbox with redriven records is deleted".into(), counts).await)
     }
 }
 
 /// Returns the impact of a change that repeats and skips no record.
-const fn harmless(subject: String, reason: String) -> Impact {
+const fn harmless(subject: Message, reason: Message) -> Impact {
     Impact { subject, repeated: Some(0), skipped: Some(0), exact: true, reason, stops: false }
 }
 

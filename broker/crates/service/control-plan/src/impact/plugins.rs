@@ -9,7 +9,7 @@ use millrace_metadata::{
     Attachment, Command, Follow, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, chain_of, is_merged,
     topic_of_file,
 };
-use millrace_model::{IntoOrdered as _, Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Message, Offset, PartitionId, message};
 use millrace_topic_io::TopicError;
 
 /// A plugin at the follow stage, with its topic.
@@ -82,13 +82,13 @@ impl<'a> Attached<'a> {
         self.outputs().iter().any(|output| other.outputs().contains(output))
     }
 
-    fn subject(self) -> String {
+    fn subject(self) -> Message {
         let name = &self.follow.name;
         let topic = self.topic.name.as_str();
         match self.attachment.fed_aggregate() {
-            Some((file, step)) => format!("the input {topic} of the plugin {step} of {file}"),
-            None if is_merged(topic) => format!("the plugin {name} of {}", topic_of_file(topic)),
-            None => format!("the plugin {name} of {topic}"),
+            Some((file, step)) => message!("the input {topic} of the plugin {step} of {file}"),
+            None if is_merged(topic) => message!("the plugin {name} of {}", topic_of_file(topic)),
+            None => message!("the plugin {name} of {topic}"),
         }
     }
 }
@@ -129,7 +129,7 @@ impl Counter<'_> {
                     let mut feeds = self.image.topic_by_id(new.topic.id).into_iter().flat_map(|it| &it.feeds);
                     let fed = feeds.find(|it| it.is_step(&old.name)).and_then(Attachment::fed_aggregate);
                     let name = fed.map_or(old.name.as_str(), |(_, step)| step);
-                    Some(harmless(new.subject(), format!("it continues at the offsets of {name}")))
+                    Some(harmless(new.subject(), message!("it continues at the offsets of {name}")))
                 }
                 (Some(old), ..) if old.since() != new.since() => Some(self.reset(old, new, &restarted).await),
                 (Some(old), ..) => self.changed(old, new).await,
@@ -151,9 +151,8 @@ impl Counter<'_> {
                 next_offsets.extend(self.progress(old).await?.next);
                 Ok([Count::default(), self.unread(old.topic, &old.group(), &next_offsets).await?])
             };
-            impacts.push(
-                self.impact(old.subject(), "it is removed, and processes no more records".to_owned(), counts).await,
-            );
+            impacts
+                .push(self.impact(old.subject(), "it is removed, and processes no more records".into(), counts).await);
         }
         impacts
     }
@@ -188,21 +187,21 @@ impl Counter<'_> {
 
     /// `restarted` has all plugins and feeds that start over in the same change.
     async fn reset(&self, old: Attached<'_>, new: Attached<'_>, restarted: &[Attached<'_>]) -> Impact {
-        let state = if new.follow.state_bytes.is_some() { " without its state" } else { "" };
+        let state = Message::from(if new.follow.state_bytes.is_some() { " without its state" } else { "" });
         let outputs = new.attachment.outputs.join(", ");
         let is_skipped =
             restarted.iter().any(|it| it.reads_internal_topic() && new.attachment.outputs.contains(&it.topic.name));
         let mut reason = match is_skipped {
-            true => format!("it starts over{state}, and the records that wait in {outputs} are skipped"),
-            false => format!("it starts over{state}, and {outputs} keeps its records"),
+            true => message!("it starts over{state}, and the records that wait in {outputs} are skipped"),
+            false => message!("it starts over{state}, and {outputs} keeps its records"),
         };
         // It moves to the end of its topic, and the steps before it decide how many records arrive there again.
         let is_refilled = new.reads_internal_topic()
             && restarted.iter().any(|it| !it.reads_internal_topic() && it.start() != StartAt::Now);
         if is_refilled {
-            reason.push_str(
-                "; it processes again what the inputs of its pipeline repeat, and writes those results again",
-            );
+            reason.push(&message!(
+                "; it processes again what the inputs of its pipeline repeat, and writes those results again"
+            ));
         }
         let impact = self.impact(new.subject(), reason, self.taken_over(old, new)).await;
         Impact { repeated: impact.repeated.filter(|_| !is_refilled), ..impact }
@@ -210,7 +209,7 @@ impl Counter<'_> {
 
     async fn renamed(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
         let name = &old.follow.name;
-        let reason = format!(
+        let reason = message!(
             "it replaces {name}, but does not inherit its offsets; with \
              name = \"{name}\" it would continue there"
         );
@@ -236,7 +235,7 @@ impl Counter<'_> {
         let before = old.subject();
         let from = &old.topic.name;
         let to = &new.topic.name;
-        let reason = format!(
+        let reason = message!(
             "it starts over with an output of {before}, which gets a record of {from} again if {to} has it, too"
         );
         self.impact(new.subject(), reason, counts).await
@@ -250,15 +249,16 @@ impl Counter<'_> {
         let own = tokio::time::timeout(self.io.cluster.stretch(super::READING), self.progress(new)).await;
         let own = own.ok().and_then(Result::ok).unwrap_or_default();
         let reason = match earlier {
-            _ if own.since == new.since() => "it continues at the offsets that it had when it was removed".to_owned(),
+            _ if own.since == new.since() => "it continues at the offsets that it had when it was removed".into(),
             // A rollback cannot bring back the steps of an internal topic.
-            Some(_) if self.image.topics_of_file(&topic.name).count() > 1 => "it starts over".to_owned(),
-            Some(old) => format!(
+            Some(_) if self.image.topics_of_file(&topic.name).count() > 1 => "it starts over".into(),
+            Some(old) => message!(
                 "it starts over; `millrace plugin rollback {}` would let {} continue at its offsets",
-                topic.name, old.follow.name
+                topic.name,
+                old.follow.name
             ),
-            None if own.since.is_some() => "it was attached before, and starts over; `from` chooses where".to_owned(),
-            None => format!("it begins at {}, as `from` says", new.start()),
+            None if own.since.is_some() => "it was attached before, and starts over; `from` chooses where".into(),
+            None => message!("it begins at {}, as `from` says", Message::own(new.start().to_string())),
         };
         let old = earlier.filter(|_| own.since != new.since()).unwrap_or(new);
         let impact = self.impact(new.subject(), reason, self.taken_over(old, new)).await;
@@ -271,13 +271,13 @@ impl Counter<'_> {
         added.retain(|output| !old.outputs().contains(output));
         if added.is_empty() {
             let is_changed = old.follow.from != new.follow.from || old.outputs().len() != new.outputs().len();
-            return is_changed.then(|| harmless(new.subject(), "it continues at its offsets".to_owned()));
+            return is_changed.then(|| harmless(new.subject(), "it continues at its offsets".into()));
         }
         let counts = async {
             let Progress { first, next, .. } = self.progress(old).await?;
             Ok([Count::default(), self.between(old.topic, &first, &next).await?])
         };
-        let reason = format!(
+        let reason = message!(
             "it continues at its offsets, so {} gets no results of earlier records; \
              `millrace plugin reset` would process them again",
             added.join(", ")
@@ -288,8 +288,8 @@ impl Counter<'_> {
     async fn no_longer_kept(&self, planned: &Topic) -> Option<Impact> {
         let topic = self.image.topic_by_id(planned.id)?;
         let counts = async { Ok([Count::default(), Count { is_bound: true, ..self.stored(topic).await? }]) };
-        let reason = "with keep = false, records are deleted when all known readers have finished them".to_owned();
-        Some(self.impact(format!("each consumer of {} that has no group yet", topic.name), reason, counts).await)
+        let reason = "with keep = false, records are deleted when all known readers have finished them".into();
+        Some(self.impact(message!("each consumer of {} that has no group yet", topic.name), reason, counts).await)
             .filter(|it| !it.is_nothing())
     }
 

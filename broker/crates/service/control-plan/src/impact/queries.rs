@@ -5,7 +5,7 @@ use millrace_api::Impact;
 use millrace_client::OffsetSpec;
 use millrace_follow::VersionHistory;
 use millrace_metadata::{Follow, Image, StartAt, Topic};
-use millrace_model::{IntoOrdered as _, PartitionId};
+use millrace_model::{IntoOrdered as _, Message, PartitionId, message};
 use std::collections::BTreeMap;
 use tokio::time::timeout_at;
 
@@ -25,22 +25,22 @@ impl Counter<'_> {
             let [before, next] = [old, new].map(|topic| topic?.build.as_ref());
             let reason = match (before, next) {
                 (Some(before), Some(next)) if before.number == next.number => continue,
-                (_, None) => "it is removed with its state, and processes no more records".to_owned(),
-                (None, Some(next)) => format!("it begins at {}, as `from` says", next.start),
+                (_, None) => "it is removed with its state, and processes no more records".into(),
+                (None, Some(next)) => message!("it begins at {}, as `from` says", Message::own(next.start.to_string())),
                 (_, Some(next)) if next.query.is_updating => {
-                    format!("it starts over without its state, and first deletes all rows of {name}")
+                    message!("it starts over without its state, and first deletes all rows of {name}")
                 }
-                _ if new.is_some_and(|topic| topic.followers().next().is_some()) => format!(
+                _ if new.is_some_and(|topic| topic.followers().next().is_some()) => message!(
                     "it starts over without its state, and {name} keeps its records, so the queries and plugins \
                      that read {name} get the repeated results twice"
                 ),
-                _ => format!("it starts over without its state, and {name} keeps its records"),
+                _ => message!("it starts over without its state, and {name} keeps its records"),
             };
             let counts = self.of_sources(readers(self.image, old), readers(after, new));
-            let mut impact = self.impact(format!("the query of {name}"), reason, counts).await;
+            let mut impact = self.impact(message!("the query of {name}"), reason, counts).await;
             if let Some(source) = self.shortened_source(readers(after, new.filter(|_| before.is_some()))).await {
-                let loss = format!("; {source} no longer has its oldest records, so the new results lack them");
-                impact = Impact { skipped: None, exact: false, reason: impact.reason + &loss, ..impact };
+                let loss = message!("; {source} no longer has its oldest records, so the new results lack them");
+                impact = Impact { skipped: None, exact: false, reason: message!("{}{loss}", impact.reason), ..impact };
             }
             impacts.extend(Some(impact).filter(|impact| before.is_some() || !impact.is_nothing()));
         }

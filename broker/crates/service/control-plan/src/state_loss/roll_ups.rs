@@ -5,10 +5,11 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use millrace_config::builtin::Builtin;
 use millrace_metadata::Image;
+use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 
 /// Returns a warning if a step with calendar windows gets the results of such windows, and one of the two has changed.
-pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins: &[Builtin]) -> Option<String> {
+pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins: &[Builtin]) -> Option<Message> {
     let Some(WindowShape::Calendar { rules: Some(rules), .. }) = step.windows() else { return None };
     let is_new = |it: FileStep<'_>| before.topic(it.topic).is_none_or(|old| !old.attachments.contains(it.attachment));
     let periods = periods_of(&TimeZone::tzif("", rules).ok()?);
@@ -18,7 +19,7 @@ pub(super) fn misfit(step: FileStep<'_>, before: &Image, after: &Image, builtins
     let first = windows_before(after, step.topic, builtins)
         .into_iter()
         .find(|&it| spans_midnight(it) && (is_new(it) || is_new(step)))?;
-    Some(format!(
+    Some(message!(
         "{} has windows that span midnight in the time zone of {}, which counts each of them as a whole in the day in \
          which it ends; use windows that end at that midnight, such as tumbling = \"15m\"",
         first.subject(),

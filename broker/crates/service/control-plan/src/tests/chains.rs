@@ -1,6 +1,6 @@
 //! Tests of the plans for chains and for aggregates with several inputs.
 
-use super::{after, cluster, cluster_with, count, dedupe, follower, plan_of, plan_of_plugins, problems, topic};
+use super::{after, cluster, cluster_with, count, dedupe, follower, lines, plan_of, plan_of_plugins, problems, topic};
 use millrace_export::{Owners, topic_file};
 use millrace_metadata::{Command, Image, Predecessor};
 
@@ -191,7 +191,7 @@ fn an_aggregate_whose_records_are_not_sorted_gets_a_warning_with_the_way_out() {
         let texts = Vec::from_iter(files.iter().map(text));
         let files = Vec::from_iter(files.iter().zip(&texts).map(|(file, text)| (file.0, text.as_str())));
         let plan = plan_of(image, &files).unwrap();
-        (after(image, &Command::All(plan.commands)), plan.warnings.join("\n"))
+        (after(image, &Command::All(plan.commands)), lines(plan.warnings))
     };
     let (empty, _) = planned(&cluster(), &[("out", ""), ("other", "")]);
     let unique = dedupe("");

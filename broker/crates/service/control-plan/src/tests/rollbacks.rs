@@ -1,6 +1,6 @@
 //! Tests of the rollbacks of files with internal topics.
 
-use super::{after, cluster_with, dedupe, follower, plan_of_plugins, rollback_of};
+use super::{after, cluster_with, dedupe, follower, lines, plan_of_plugins, rollback_of};
 use millrace_metadata::{Command, Image};
 
 fn join(keys: &str) -> String {
@@ -11,7 +11,7 @@ fn join(keys: &str) -> String {
 #[track_caller]
 fn rolled_back(image: &Image, topic: &str) -> (Image, String) {
     let plan = rollback_of(image, topic).unwrap();
-    (after(image, &Command::All(plan.commands)), plan.warnings.join("\n"))
+    (after(image, &Command::All(plan.commands)), lines(plan.warnings))
 }
 
 #[test]

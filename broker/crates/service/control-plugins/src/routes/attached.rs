@@ -10,7 +10,7 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
-    Answer, Call, Content, Route, applied, counted, json, planned, select_by, to, to_service, with_warnings,
+    Answer, Call, Content, Route, applied, counted, json, planned, select_by, to, to_service, with_messages,
     within_limit,
 };
 use millrace_plugin_types::ShadowReport;
@@ -94,7 +94,8 @@ async fn usage(call: Call) -> Answer {
 }
 
 async fn refusals(service: Arc<PluginService>, call: Call) -> Answer {
-    Ok(with_warnings(json(&service.refusals(&call.caller, call.name()).await?)))
+    let answer = service.refusals(&call.caller, call.name()).await?;
+    Ok(with_messages(json(&answer), Vec::new()))
 }
 
 async fn plugin_logs(service: Arc<PluginService>, call: Call) -> Answer {

@@ -9,6 +9,7 @@ use millrace_http::{
     Answer, ApiError, Call, Content, IntoResponse, Route, StatusCode, json, paged, to_service, within_limit,
 };
 use millrace_metadata::ContentHash;
+use millrace_model::Message;
 use millrace_plugin_types::MAX_COMPONENT;
 use std::sync::Arc;
 
@@ -74,5 +75,5 @@ async fn component(service: Arc<PluginService>, call: Call) -> Answer {
 
 fn hash(call: &Call) -> Result<ContentHash, ApiError> {
     let hash = call.segment("hash").parse::<ContentHash>();
-    hash.map_err(|error| ApiError::new(ErrorKind::InvalidRequest, error.to_string()))
+    hash.map_err(|error| ApiError::new(ErrorKind::InvalidRequest, Message::of(&error)))
 }

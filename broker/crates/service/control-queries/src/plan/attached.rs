@@ -15,6 +15,7 @@ use millrace_files::follow::FollowOptions;
 use millrace_files::query::Query;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{FaultPolicy, Property, REPARTITION_PREFIX, Stage, Traits, topic_of_file};
+use millrace_model::{Message, message};
 use millrace_sql::{Place, Plan};
 use sql_expr::plan::{Input, Operator, Output, RecordPart, ResultPart, StepConfig};
 use std::collections::BTreeMap;
@@ -149,9 +150,9 @@ impl Pipeline<'_> {
         let schema = self.own_schema(plugin.stage).filter(|_| writer.is_some());
         let fitted = match (output, schema) {
             (Some((name, target)), _) => planned.write_to(target, (topic_of_file(&self.file.name.value), name)),
-            (None, Some(schema)) => {
-                fit_own(schema, &mut planned.plan, plugin.stage).map(|it| planned.warnings.extend(it))
-            }
+            (None, Some(schema)) => fit_own(schema, &mut planned.plan, plugin.stage)
+                .map(|it| planned.warnings.extend(it))
+                .map_err(Message::own),
             (None, None) => Ok(()),
         };
         let keeps_schema = schema.is_some() && is_final;
@@ -244,7 +245,9 @@ fn steps(
 ) -> Result<Vec<PluginUse>, Problem> {
     let steps: Vec<_> = planned.plan.tasks.iter().flat_map(|task| &task.steps).collect();
     if steps.len() > 1 && query.on_fault == FaultPolicy::Pass {
-        let reason = "a query that calls a function has several steps, so a record cannot pass it unchanged; choose another on-fault than \"pass\"";
+        let reason = message!(
+            "a query that calls a function has several steps, so a record cannot pass it unchanged; choose another on-fault than \"pass\""
+        );
         return Err(planned.place.problem(reason));
     }
     let plugin = |(at, step): (usize, &&millrace_sql::Step)| {

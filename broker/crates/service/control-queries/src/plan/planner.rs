@@ -7,6 +7,7 @@ use millrace_files::TopicFile;
 use millrace_files::query::{CalledFunction, Definition, FunctionUse, Query, SqlText};
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{FaultPolicy, topic_of_file};
+use millrace_model::{Message, message};
 use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, Signature, SqlError, Step};
 use sql_expr::json::Shape;
 use sql_expr::time::Zone;
@@ -43,7 +44,7 @@ pub(super) struct Planner<'a> {
 
 /// Returns an error within a text as a problem of its file.
 pub fn located(text: &SqlText, SqlError { line, column, message }: SqlError) -> Problem {
-    text.problem_at(line, column, message)
+    text.problem_at(line, column, Message::own(message))
 }
 
 /// Parses the columns that a file declares.
@@ -89,7 +90,7 @@ impl<'a> Planner<'a> {
         let text = &self.query.text;
         let functions = self.file.functions.iter();
         if let Some(zone) = &self.query.zone {
-            Zone::named(&zone.value).map_err(|error| zone.place.problem(error.to_string()))?;
+            Zone::named(&zone.value).map_err(|error| zone.place.problem(Message::own(error.to_string())))?;
         }
         let catalog = Catalog {
             sources: self.sources.iter().map(|(name, columns)| (name.clone(), columns.source.clone())).collect(),
@@ -102,7 +103,7 @@ impl<'a> Planner<'a> {
         let plan = millrace_sql::plan(request).map_err(|error| located(text, error))?;
         let mut warnings = Vec::new();
         for (topic, columns) in &self.sources {
-            warnings.extend(columns.check(topic, &plan).map_err(|reason| text.place.problem(reason))?);
+            warnings.extend(columns.check(topic, &plan).map_err(|reason| text.place.problem(Message::own(reason)))?);
         }
         let called = |FunctionUse { name, arguments, returns, .. }: &FunctionUse| CalledFunction {
             name: name.value.clone(),
@@ -137,7 +138,7 @@ pub fn signature(FunctionUse { arguments, returns, .. }: &FunctionUse) -> Result
     let parse = |text: &SqlText| millrace_sql::parse_types(&text.value).map_err(|error| located(text, error));
     match (parse(arguments)?, &parse(returns)?[..]) {
         (arguments, [result]) => Ok(Signature { arguments, result: Shape::plain(result) }),
-        _ => Err(returns.place.problem("write one type, such as \"TEXT\" or \"ROW<a TEXT, b INT>\"")),
+        _ => Err(returns.place.problem(message!("write one type, such as \"TEXT\" or \"ROW<a TEXT, b INT>\""))),
     }
 }
 
@@ -148,10 +149,10 @@ impl Planned {
     }
 
     /// Returns its warnings with their places in the file.
-    pub fn located_warnings(&self) -> Vec<String> {
+    pub fn located_warnings(&self) -> Vec<Message> {
         let within = self.plan.warnings.iter().map(|warning| located(&self.text, warning.clone()));
-        let of_whole = self.warnings.iter().map(|warning| self.place.problem(warning));
-        within.chain(of_whole).map(|problem| problem.to_string()).collect()
+        let of_whole = self.warnings.iter().map(|warning| self.place.problem(Message::own(warning.clone())));
+        within.chain(of_whole).map(|problem| problem.message()).collect()
     }
 
     /// Returns what `plan` shows of it, apart from what it changes.

@@ -4,6 +4,7 @@ use super::shapes::{common_shape, describe};
 use super::tags::{self, SubjectTags, TooManyTags};
 use super::{Planned, Versions, avro};
 use millrace_config::kafka_keys::PartSchemas;
+use millrace_model::{Message, message};
 use millrace_schema::{FieldTypes, Format, Type as SchemaType, Writer};
 use millrace_sql::{Column, Plan, Program};
 use sql_expr::Type;
@@ -24,7 +25,7 @@ pub enum Target {
     /// Under the latest version of this subject, which somebody else has written.
     Latest(String, GivenSchema),
     /// Not at all, for this reason.
-    Refused(String),
+    Refused(Message),
 }
 
 /// The versions of a subject. There is at least one.
@@ -84,8 +85,8 @@ impl GivenSchema {
 
 impl Planned {
     /// Prepares the results for the topic `output`. `file` is the topic whose file has the query.
-    pub(super) fn write_to(&mut self, target: &Target, (file, output): (&str, &str)) -> Result<(), String> {
-        let or_json = |reason: &str| format!("{reason}, or set {AS_JSON} for {output}");
+    pub(super) fn write_to(&mut self, target: &Target, (file, output): (&str, &str)) -> Result<(), Message> {
+        let or_json = |reason: &Message| message!("{reason}, or set {AS_JSON} for {output}");
         match target {
             Target::Json => {
                 let tagged = self.plan.columns.iter().find(|column| !column.tags.is_empty());
@@ -95,17 +96,17 @@ impl Planned {
             }
             Target::Refused(reason) => return Err(or_json(reason)),
             Target::Derived(_) if self.plan.is_open || !has_columns(&self.plan) => {
-                return Err(or_json("a schema needs all columns of the results; list them in place of * or _value, declare them"));
+                return Err(or_json(&message!("a schema needs all columns of the results; list them in place of * or _value, declare them")));
             }
             Target::Derived(subject) => {
                 let fields = avro::set_forms(&mut self.plan.columns);
                 results_mut(&mut self.plan).for_each(|results| set_shapes(&mut results.value, &fields));
-                let text = avro::derive(&avro::record_name(file), &self.plan.columns).map_err(|it| or_json(&it))?;
+                let text = avro::derive(&avro::record_name(file), &self.plan.columns).map_err(|it| or_json(&Message::own(it)))?;
                 self.warnings.extend(self.plan.columns.iter().filter_map(avro::warning));
                 self.schemas.push((subject.clone(), text));
             }
             Target::Latest(subject, schema) => schema.fit(&mut self.plan).map_err(|reason| {
-                format!("{reason}; change the query or that schema, or delete the subject {subject} to have a schema derived")
+                message!("{reason}; change the query or that schema, or delete the subject {subject} to have a schema derived", reason = Message::own(reason))
             })?,
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Gives columns the tags that any version of a subject gives their fields.
 
 use super::Versions;
+use millrace_model::own_words;
 use millrace_schema::{Kin, Selection, TaggedFields, Writer};
 use millrace_sql::Column;
 use sql_expr::json::{Field, Shape};
@@ -14,6 +15,7 @@ const MAX_TAGS: usize = 100;
 pub(super) type ColumnTags = BTreeMap<Vec<String>, BTreeSet<String>>;
 
 /// The versions of a subject have more tags than a query can follow.
+#[own_words]
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("its schemas have {0} different tags, and a query can follow {MAX_TAGS}")]
 pub struct TooManyTags(usize);

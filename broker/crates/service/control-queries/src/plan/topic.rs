@@ -12,6 +12,7 @@ use millrace_files::query::TopicQuery;
 use millrace_files::topic::PluginUse;
 use millrace_files::{Located, TopicFile};
 use millrace_metadata::VIEW_KEYS;
+use millrace_model::{Message, message};
 use millrace_sql::{Place, Plan, ResultKey, TaskInput};
 use std::collections::BTreeMap;
 
@@ -60,7 +61,7 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let target = if is_typed { around.typed } else { Target::Json };
     let place = planned.place.clone();
     planned.write_to(&target, (name, name)).map_err(|reason| place.problem(reason))?;
-    derive_key(&mut planned, name, &formats).map_err(|reason| place.problem(reason))?;
+    derive_key(&mut planned, name, &formats).map_err(|reason| place.problem(Message::own(reason)))?;
     let mut types = StoredTypes::new(&planned.plan, &planner.sources);
     types.is_derived = matches!(target, Target::Derived(_));
     types.tables = planner.sources.iter().map(|(name, it)| (name.clone(), it.source.is_table)).collect();
@@ -82,7 +83,7 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
 }
 
 fn query_of(file: &TopicFile) -> Result<&TopicQuery, Problem> {
-    file.query.as_ref().ok_or_else(|| file.name.place.problem("no query defines this topic"))
+    file.query.as_ref().ok_or_else(|| file.name.place.problem(message!("no query defines this topic")))
 }
 
 fn planner<'a>(
@@ -148,12 +149,14 @@ fn storage(file: &TopicFile, planned: &mut Planned) -> Result<Option<(&'static s
     match file.config.get(POLICY).map(|policy| &policy.place) {
         None if plan.is_updating => return Ok(Some((POLICY, "compact"))),
         Some(place) if plan.is_updating && !is_compacted => {
-            return Err(
-                place.problem("the query updates its results, so its topic must be compacted; remove this config")
-            );
+            return Err(place.problem(message!(
+                "the query updates its results, so its topic must be compacted; remove this config"
+            )));
         }
         Some(place) if is_compacted && plan.key == ResultKey::None => {
-            return Err(place.problem("a compacted topic needs keys; select one with AS _key, or remove this config"));
+            return Err(
+                place.problem(message!("a compacted topic needs keys; select one with AS _key, or remove this config"))
+            );
         }
         Some(_) if !has_policy(&configs, "delete") => return Ok(None),
         _ => {}

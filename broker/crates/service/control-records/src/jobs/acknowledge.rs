@@ -7,7 +7,7 @@ use millrace_access::Caller;
 use millrace_api::{FailedReceipt, ReceiptFault};
 use millrace_control::requests::invalid;
 use millrace_control::{ControlError, required};
-use millrace_model::{NodeId, PartitionId, join_all};
+use millrace_model::{NodeId, PartitionId, join_all, message};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::jobs::{JobAction, JobReceipt, JobsRequest, ReceiptError};
 use std::collections::BTreeMap;
@@ -32,9 +32,9 @@ impl RecordService {
     ) -> Result<Vec<FailedReceipt>, ControlError> {
         let queue = self.queue(caller, names)?;
         if !(1..=MAX_RECEIPTS).contains(&receipts.len()) {
-            return Err(invalid(format!("`receipts` must have from 1 to {MAX_RECEIPTS} receipts")));
+            return Err(invalid(message!("`receipts` must have from 1 to {MAX_RECEIPTS} receipts")));
         } else if delay_ms > Some(LONGEST_DELAY_MS) {
-            return Err(invalid(format!("`delay_ms` can be {LONGEST_DELAY_MS} at most, which is 12 hours")));
+            return Err(invalid(message!("`delay_ms` can be {LONGEST_DELAY_MS} at most, which is 12 hours")));
         }
         let format = ReceiptFormat::new(names.0, names.1);
         let mut failed = Vec::new();
@@ -88,7 +88,7 @@ async fn send(
         Ok(response) => response.errors.iter().filter_map(|error| failure(error, &indexes)).collect(),
         Err(error) => {
             let code = ReceiptFault::Unavailable;
-            let reason = explain(&error);
+            let reason = explain(&error).to_string();
             indexes.into_iter().map(|index| FailedReceipt { index, code, reason: reason.clone() }).collect()
         }
     }

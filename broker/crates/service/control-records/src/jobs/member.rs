@@ -12,7 +12,7 @@ use millrace_api::ErrorKind;
 use millrace_client::{ClientError, CoordinatorKind, QueueRefusal, check_with, group_id, text, topic_name};
 use millrace_config::kafka_keys::declared_topics;
 use millrace_control::ControlError;
-use millrace_model::{NodeId, Random, duration_of, lock};
+use millrace_model::{Message, NodeId, Random, duration_of, lock, message};
 use millrace_protocol::jobs::JobAction;
 use millrace_protocol::messages::ShareGroupHeartbeatRequest;
 use millrace_shares::{Permit, Pool, displaced};
@@ -98,7 +98,7 @@ impl Members {
 
     pub(super) fn place(&self, member: &Arc<Member>) -> Result<WaitingRequest, ControlError> {
         let place = self.waiting.try_take(1).ok_or_else(|| {
-            ControlError::Unavailable(format!(
+            ControlError::Unavailable(message!(
                 "there is no job now, and you have your share of the {MAX_WAITING} requests that may wait for jobs on this \
                  node; try again later, or ask another node"
             ))
@@ -139,16 +139,16 @@ impl Member {
             }
             return Ok(());
         }
-        let mut reason = "its coordinator has not answered".to_owned();
+        let mut reason = message!("its coordinator has not answered");
         let joined = timeout(JOIN_TIME, self.join(queue, &mut reason)).await;
         joined.unwrap_or_else(|_| {
             let group = queue.group;
-            Err(ControlError::Unavailable(format!("the group {group:.250} cannot be joined now: {reason}; try again")))
+            Err(ControlError::Unavailable(message!("the group {group:.250} cannot be joined now: {reason}; try again")))
         })
     }
 
     /// Sends heartbeats until one succeeds, and notes the last error in `reason`.
-    async fn join(&self, queue: &QueueAccess<'_>, reason: &mut String) -> Result<(), ControlError> {
+    async fn join(&self, queue: &QueueAccess<'_>, reason: &mut Message) -> Result<(), ControlError> {
         let mut next = self.next_heartbeat.lock().await;
         while !self.has_joined.load(Ordering::Relaxed) {
             match self.heartbeat(queue).await {
@@ -158,7 +158,7 @@ impl Member {
                 }
                 Err(HeartbeatError::Refused(error)) => return Err(error),
                 Err(HeartbeatError::Transient(error)) => {
-                    *reason = error.to_string();
+                    *reason = Message::of(&error);
                     sleep(RETRY_PAUSE).await;
                 }
             }
@@ -225,7 +225,7 @@ impl HeartbeatError {
             return Self::Transient(error);
         }
         let kind = if error.lacks_right() { ErrorKind::Forbidden } else { ErrorKind::Conflict };
-        let reason = format!("the group {:.250} cannot be read as a queue: {error}", queue.group);
+        let reason = message!("the group {:.250} cannot be read as a queue: {error}", queue.group);
         Self::Refused(ControlError::Other { kind, reason })
     }
 }
@@ -236,6 +236,6 @@ impl From<QueueRefusal> for HeartbeatError {
             QueueRefusal::Forbidden { .. } => ErrorKind::Forbidden,
             QueueRefusal::WouldSkipJobs { .. } => ErrorKind::Conflict,
         };
-        Self::Refused(ControlError::Other { kind, reason: refusal.to_string() })
+        Self::Refused(ControlError::Other { kind, reason: Message::of(&refusal) })
     }
 }

@@ -26,7 +26,7 @@ use millrace_client::{Client, ClientError, Destination, check_with, text};
 use millrace_control::requests::unknown_topic;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Image, Topic};
-use millrace_model::NodeId;
+use millrace_model::{Message, NodeId};
 use millrace_protocol::StrBytes;
 use millrace_protocol::jobs::{JobAction, JobsRequest, JobsResponse};
 use std::collections::BTreeMap;
@@ -82,9 +82,9 @@ async fn ask(client: &Client, leader: NodeId, request: &JobsRequest) -> Result<J
 }
 
 /// Returns the reason why a leader has failed.
-fn explain(error: &ClientError) -> String {
+fn explain(error: &ClientError) -> Message {
     match error {
-        ClientError::NoDestination(_) => "a partition has no leader".to_owned(),
-        _ => error.to_string(),
+        ClientError::NoDestination(_) => "a partition has no leader".into(),
+        _ => Message::of(error),
     }
 }

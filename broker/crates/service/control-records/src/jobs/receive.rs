@@ -10,7 +10,7 @@ use millrace_api::{ErrorKind, Job, ReceiveAnswer, ReceiveRequest};
 use millrace_client::{Client, ClientError};
 use millrace_control::requests::invalid;
 use millrace_control::{ControlError, required};
-use millrace_model::{IntoOrdered as _, NodeId};
+use millrace_model::{IntoOrdered as _, Message, NodeId, message};
 use millrace_protocol::jobs::{JobAction, JobReceipt, JobsRequest, JobsResponse};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ impl Drop for UnsentJobs {
 struct Round {
     received: ReceivedJobs,
     /// Why one of them has failed.
-    failure: Option<String>,
+    failure: Option<Message>,
 }
 
 impl RecordService {
@@ -106,8 +106,8 @@ impl RecordService {
             if !received.answer.jobs.is_empty() {
                 return Ok(received);
             } else if Instant::now() >= deadline {
-                let unavailable = |reason: String| {
-                    format!("no job was received, and not all partitions can be read now: {reason}; try again")
+                let unavailable = |reason: Message| {
+                    message!("no job was received, and not all partitions can be read now: {reason}; try again")
                 };
                 return failure.map_or(Ok(received), |reason| Err(ControlError::Unavailable(unavailable(reason))));
             }
@@ -139,7 +139,7 @@ impl RecordService {
             let (response, mut unsent) = match taking.await.map_err(|_| panicked())? {
                 Ok(taken) => taken,
                 Err(error) if error.lacks_right() => {
-                    return Err(ControlError::Other { kind: ErrorKind::Forbidden, reason: error.to_string() });
+                    return Err(ControlError::Other { kind: ErrorKind::Forbidden, reason: Message::of(&error) });
                 }
                 Err(error) => {
                     round.failure = Some(explain(&error));
@@ -183,8 +183,9 @@ impl RecordService {
         let Some(reason) = decoded.fault else { return Ok(jobs) };
         tracing::warn!(group = ?queue.group, topic = queue.topic.name, reason, "jobs cannot be read, and are released");
         if jobs.is_empty() {
-            return Err(ControlError::Unavailable(format!(
-                "the next jobs cannot be read ({reason}), so they were released; try again for other jobs"
+            return Err(ControlError::Unavailable(message!(
+                "the next jobs cannot be read ({reason}), so they were released; try again for other jobs",
+                reason = Message::own(reason)
             )));
         }
         Ok(jobs)
@@ -194,10 +195,10 @@ impl RecordService {
 /// Returns the number of jobs and the time to wait.
 fn limits(request: ReceiveRequest) -> Result<(i32, Duration), ControlError> {
     let max_jobs = i32::try_from(request.max_jobs.unwrap_or(1)).ok().filter(|jobs| (1..=MAX_JOBS).contains(jobs));
-    let max_jobs = max_jobs.ok_or_else(|| invalid(format!("`max_jobs` must be from 1 to {MAX_JOBS}")))?;
+    let max_jobs = max_jobs.ok_or_else(|| invalid(message!("`max_jobs` must be from 1 to {MAX_JOBS}")))?;
     let wait_ms = request.wait_ms.unwrap_or(DEFAULT_WAIT_MS);
     if wait_ms > LONGEST_WAIT_MS {
-        return Err(invalid(format!("`wait_ms` can be {LONGEST_WAIT_MS} at most")));
+        return Err(invalid(message!("`wait_ms` can be {LONGEST_WAIT_MS} at most")));
     }
     Ok((max_jobs, Duration::from_millis(wait_ms.into())))
 }

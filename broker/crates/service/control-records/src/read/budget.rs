@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_control::ControlError;
+use millrace_model::message;
 use millrace_shares::{Permit, Pool};
 
 /// The readers that have fetched batches in memory at the same time.
@@ -109,7 +110,7 @@ impl ReadBudget {
     /// Takes a place among the followers of the node.
     pub fn follower(&self) -> Result<Permit, ControlError> {
         self.followers.try_take(1).ok_or_else(|| {
-            ControlError::Unavailable(format!(
+            ControlError::Unavailable(message!(
                 "you have your share of the {FOLLOWERS} queries that follow new records on this node; stop one, or ask \
                  another node"
             ))
@@ -131,7 +132,7 @@ impl ReadBudget {
 
     pub(crate) fn stream(&self) -> Result<Permit, ControlError> {
         self.streams.try_take(1).ok_or_else(|| {
-            ControlError::Unavailable(format!(
+            ControlError::Unavailable(message!(
                 "you have your share of the {STREAMS} streams of records of this node; close one, or ask another node"
             ))
         })
@@ -140,7 +141,7 @@ impl ReadBudget {
     /// Takes a place among the queries of the node.
     pub fn query(&self) -> Result<Permit, ControlError> {
         self.queries.try_take(1).ok_or_else(|| {
-            ControlError::Unavailable(format!(
+            ControlError::Unavailable(message!(
                 "you have your share of the {QUERIES} queries that this node runs at a time; stop one, or ask another node"
             ))
         })
@@ -149,7 +150,7 @@ impl ReadBudget {
     /// Counts the memory of a query until the permit is dropped.
     pub fn query_memory(&self, bytes: u64) -> Result<Permit, ControlError> {
         self.query_memory.try_take(bytes as usize).ok_or_else(|| {
-            ControlError::Unavailable(format!(
+            ControlError::Unavailable(message!(
                 "your queries use their share of the {} MiB of memory that this node has for queries; try again later, \
                  or ask another node",
                 (self.query_bytes >> 20) * LARGEST_QUERIES
@@ -162,7 +163,7 @@ impl ReadBudget {
         if size <= SMALL_RESPONSE {
             return Ok(bytes);
         }
-        let full = || ControlError::unavailable("the node is sending too many large responses; try again later");
+        let full = || ControlError::Unavailable("the node is sending too many large responses; try again later".into());
         let permit = self.unread.try_take(size.min(UNREAD_BYTES)).ok_or_else(full)?;
         Ok(Bytes::from_owner(HeldBytes { bytes, _permit: permit }))
     }

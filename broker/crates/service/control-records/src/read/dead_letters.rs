@@ -18,7 +18,7 @@ use millrace_dead_letter_format::headers::{COLUMNS_HEADER, FIRST_HEADERS};
 use millrace_dead_letter_format::{DeadLetter, Progress, QueryHeaders, Sender};
 use millrace_metadata::{CONSUMER_OFFSETS, ConnectorKind, Image, redrive_group};
 use millrace_model::record::{OwnedRecord, RecordView};
-use millrace_model::{Offset, PartitionId, Timestamp, TopicPartition, lock};
+use millrace_model::{Message, Offset, PartitionId, Timestamp, TopicPartition, lock, message};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -186,7 +186,7 @@ impl RecordService {
         let ((starts, ends), redriven) = join(bounds, self.redriven(name)).await;
         let tiered: Vec<_> = all.iter().copied().filter(|partition| leaders.has_history(*partition)).collect();
         let local_starts = leaders.offsets(&tiered, OffsetSpec::LocalStart).await;
-        let mut redriven = redriven?;
+        let mut redriven = redriven.map_err(|reason| reason.to_string())?;
         let mut waiting = Waiting { is_exact: true, ..Waiting::default() };
         for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
             let at = leaders.topic.at(partition);
@@ -233,18 +233,19 @@ impl RecordService {
 
     /// Returns the progress of redrives in the partitions of a topic. It belongs to the broker and to no group of a
     /// client, so the node reads it, as for the dry run of a redrive. The caller must have READ on the topic.
-    pub(super) async fn redriven(&self, topic: &str) -> Result<BTreeMap<PartitionId, Progress>, String> {
+    pub(super) async fn redriven(&self, topic: &str) -> Result<BTreeMap<PartitionId, Progress>, Message> {
         // Asking for the coordinator would create this topic.
         if self.metadata.image().topic(CONSUMER_OFFSETS).is_none() {
             return Ok(BTreeMap::new());
         }
-        let io = required(&self.io).map_err(|error| error.to_string())?;
+        let io = required(&self.io).map_err(|error| Message::of(&error))?;
         let group = redrive_group(topic);
-        let unknown = |reason: &dyn std::fmt::Display| format!("the progress of redrives cannot be read: {reason}");
+        let unknown = |reason: &dyn std::fmt::Display| message!("the progress of redrives cannot be read: {reason}");
         let limit = io.cluster.stretch(PATIENCE);
         let offsets = timeout(limit, io.client.group_offsets(&group, None, PendingOffsets::Ignore)).await;
-        let offsets =
-            offsets.map_err(|_| unknown(&"its coordinator does not answer"))?.map_err(|error| unknown(&error))?;
+        let offsets = offsets
+            .map_err(|_| unknown(&message!("its coordinator does not answer")))?
+            .map_err(|error| unknown(&error))?;
         Ok(by_partition(topic, offsets))
     }
 }

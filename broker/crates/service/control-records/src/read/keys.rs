@@ -6,13 +6,14 @@
 
 use super::decode::Decoder;
 use super::leaders::Leaders;
-use super::{LONGEST_CUT, RESPONSE_TIME, show};
+use super::{LONGEST_CUT, RESPONSE_TIME, show, shown_in_pages};
 use crate::RecordService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, KeysAnswer, RecordInfo, StateQuery};
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_control::{ControlError, index, required};
 use millrace_follow::{IndexEntry, IndexKind, IndexPage, IndexQuery};
+use millrace_model::message;
 use millrace_topic_io::{TopicError, chunk};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,15 +65,16 @@ impl RecordService {
         if stored.has_policy("compact").unwrap_or_else(by_default) {
             return Ok(());
         }
-        let what = if topic.view_of.is_some() { format!("the source of {}", topic.name) } else { topic.name.clone() };
+        let what =
+            if topic.view_of.is_some() { message!("the source of {}", topic.name) } else { topic.name.clone().into() };
         let reason =
-            format!("{what} is not compacted, so it has no index; set cleanup.policy=compact, or search its records");
+            message!("{what} is not compacted, so it has no index; set cleanup.policy=compact, or search its records");
         Err(ControlError::Other { kind: ErrorKind::Conflict, reason })
     }
 
     async fn page(&self, leaders: &Leaders, kind: IndexKind, query: IndexQuery) -> Result<IndexPage, ControlError> {
         let page = required(&self.indexes)?.read(leaders.topic.id, kind, query).await;
-        page.map_err(|error| index::failure(&format!("the keys of {}", leaders.topic.name), error))
+        page.map_err(|error| index::failure(&message!("the keys of {}", leaders.topic.name), error))
     }
 
     /// Returns a page of a view with the records that it shows now. The page is complete, or it has a record.
@@ -113,7 +115,7 @@ impl RecordService {
         let from = [(entry.partition, entry.offset)];
         while Instant::now() < until {
             let fetched = leaders.fetch_at_most(&from, 1, 1).await?.pop().transpose();
-            let fetched = fetched.map_err(|failure| ControlError::Unavailable(failure.reason))?;
+            let fetched = fetched.map_err(|failure| ControlError::Unavailable(shown_in_pages(&failure.reason)))?;
             let batches = fetched.map(millrace_client::FetchedPartition::into_batches);
             let Some((batches, aborted)) = batches.filter(|(batches, _)| !batches.is_empty()) else {
                 sleep(STALL).await;
@@ -130,7 +132,7 @@ impl RecordService {
             };
             return required(&self.io)?.compute(job).await.flatten().map_err(ControlError::unavailable);
         }
-        Err(ControlError::Unavailable(format!("the plugins of {} need more time; try again", leaders.topic.name)))
+        Err(ControlError::Unavailable(message!("the plugins of {} need more time; try again", leaders.topic.name)))
     }
 
     async fn decode(
@@ -155,7 +157,7 @@ async fn await_quota(leaders: &Leaders) -> Result<(), ControlError> {
     let debt = leaders.charge(0);
     if debt > RESPONSE_TIME {
         let seconds = debt.as_secs();
-        return Err(ControlError::Unavailable(format!(
+        return Err(ControlError::Unavailable(message!(
             "your consumer_byte_rate is exceeded; try again in {seconds} s"
         )));
     }

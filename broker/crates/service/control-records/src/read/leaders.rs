@@ -13,7 +13,7 @@ use millrace_control::requests::unknown_topic;
 use millrace_control::{ControlError, required};
 use millrace_metadata::security::QuotaKey;
 use millrace_metadata::{Image, NO_LEADER, Topic};
-use millrace_model::{Clock, NodeId, Offset, PartitionId, TopicId};
+use millrace_model::{Clock, NodeId, Offset, PartitionId, TopicId, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ impl Leaders {
         }
         service.guard.require_current_acls(caller).await?;
         let leaders = Self::new(service, caller, name).ok().filter(|leaders| leaders.topic.id == *id);
-        leaders.ok_or_else(|| not_found(format!("{name} was deleted")))
+        leaders.ok_or_else(|| not_found(message!("{name} was deleted")))
     }
 
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
@@ -153,7 +153,7 @@ impl Leaders {
             }
         };
         if all.iter().any(|fetched| fetched.as_ref().is_err_and(ClientError::lacks_right)) {
-            return Err(Denied::new(&self.caller, format!("a right to read the topic {:?}", self.topic.name)).into());
+            return Err(Denied::new(&self.caller, message!("a right to read the topic {:?}", self.topic.name)).into());
         }
         self.charge(all.iter().flatten().map(|fetched| fetched.records.len()).sum());
         let failure =

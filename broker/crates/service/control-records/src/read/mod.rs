@@ -49,8 +49,8 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, RecordInfo, RecordPart, RecordQuery, RecordsAnswer, RecordsQuery};
 use millrace_control::requests::invalid;
 use millrace_control::{ControlError, required};
-use millrace_model::Offset;
 use millrace_model::record::Records;
+use millrace_model::{Message, Offset, message};
 use millrace_plugin_host::CancelToken;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +114,9 @@ impl RecordService {
             RecordPart::Key => ("key", record.and_then(|record| record.key())),
             RecordPart::Value => ("value", record.and_then(|record| record.value())),
         };
-        let bytes = bytes.ok_or_else(|| not_found(format!("the {name} of the record is null, so it has no bytes")))?;
+        let bytes = bytes.ok_or_else(|| {
+            not_found(message!("the {name} of the record is null, so it has no bytes", name = Message::from(name)))
+        })?;
         self.readers.hold(section.slice_ref(bytes), section.len())
     }
 
@@ -186,26 +188,33 @@ impl RecordService {
         let options = ReadOptions { keeps_whole, until, ..ReadOptions::of(&query)? };
         let Page { mut found, answer } = Reader::open(self, caller, topic, options).await?.page(1, RECORD_TIME).await?;
         let progress = answer.progress;
-        let place = format!("the offset {offset} of this partition of {topic}");
+        let place = message!("the offset {offset} of this partition of {topic}");
         found.pop().ok_or_else(|| match (progress.unanswered.first(), progress.skipped_records.first()) {
-            (Some(failed), _) => ControlError::Unavailable(format!("{place} cannot be read now: {}", failed.reason)),
+            (Some(failed), _) => {
+                ControlError::Unavailable(message!("{place} cannot be read now: {}", shown_in_pages(&failed.reason)))
+            }
             (None, Some(skipped)) => ControlError::Other {
                 kind: ErrorKind::Conflict,
-                reason: format!("the record at {place} cannot be shown: {}", skipped.reason),
+                reason: message!("the record at {place} cannot be shown: {}", shown_in_pages(&skipped.reason)),
             },
-            (None, None) if answer.complete => not_found(format!("there is no committed record at {place}")),
-            (None, None) => ControlError::Unavailable(format!(
+            (None, None) if answer.complete => not_found(message!("there is no committed record at {place}")),
+            (None, None) => ControlError::Unavailable(message!(
                 "{place} was not read in time, because of the caller's consumer_byte_rate or other readers; try again"
             )),
         })
     }
 }
 
-fn not_found(reason: String) -> ControlError {
+/// Takes the reason why records were not read. The `progress` of a page shows it to the same caller as it is.
+fn shown_in_pages(reason: &str) -> Message {
+    Message::own(reason.to_owned())
+}
+
+fn not_found(reason: Message) -> ControlError {
     ControlError::Other { kind: ErrorKind::NotFound, reason }
 }
 
 /// Returns the error for a job on a guest thread that has returned nothing.
 pub fn panicked() -> ControlError {
-    ControlError::unavailable("the node stops, or it panicked while it read records")
+    ControlError::Unavailable("the node stops, or it panicked while it read records".into())
 }

@@ -5,7 +5,7 @@ use super::invalid;
 use super::phrase::Phrase;
 use millrace_api::{PartitionEnd, PayloadDecoder, RecordOrder, RecordsQuery};
 use millrace_control::ControlError;
-use millrace_model::Offset;
+use millrace_model::{Offset, message};
 
 /// The bytes after which keys and values are cut by default.
 const CUT: u32 = 16 << 10;
@@ -49,14 +49,14 @@ impl ReadOptions {
         }
         let cut = query.max_bytes.unwrap_or(CUT);
         if cut > LONGEST_CUT {
-            return Err(invalid(format!("`max_bytes` is at most {LONGEST_CUT}; download a larger key or value")));
+            return Err(invalid(message!("`max_bytes` is at most {LONGEST_CUT}; download a larger key or value")));
         }
         let condition = query.condition.clone().filter(|condition| !condition.trim().is_empty());
         if condition.as_ref().is_some_and(|condition| condition.len() > LONGEST_CONDITION) {
-            return Err(invalid(format!("`where` has more than {LONGEST_CONDITION} bytes")));
+            return Err(invalid(message!("`where` has more than {LONGEST_CONDITION} bytes")));
         }
         if query.text.as_ref().is_some_and(|text| text.len() > LONGEST_CONDITION) {
-            return Err(invalid(format!("`text` has more than {LONGEST_CONDITION} bytes")));
+            return Err(invalid(message!("`text` has more than {LONGEST_CONDITION} bytes")));
         }
         let phrase = query.text.as_deref().filter(|text| !text.is_empty()).map(Phrase::new);
         let is_waiting_only = query.waiting;
@@ -83,7 +83,7 @@ impl ReadOptions {
 /// Returns the most records that a query asks for.
 pub(super) fn limit(query: &RecordsQuery, (default, most): (u32, u32)) -> Result<usize, ControlError> {
     let limit = Some(query.limit.unwrap_or(default)).filter(|limit| (1..=most).contains(limit));
-    limit.map(|limit| limit as usize).ok_or_else(|| invalid(format!("`limit` must be from 1 to {most}")))
+    limit.map(|limit| limit as usize).ok_or_else(|| invalid(message!("`limit` must be from 1 to {most}")))
 }
 
 fn first_cursor(query: &RecordsQuery) -> Result<Cursor, ControlError> {

@@ -19,7 +19,7 @@ use millrace_api::{DeadLetterState, ReadProgress, RecordsAnswer, UnansweredParti
 use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
 use millrace_control::{ControlError, required};
 use millrace_dead_letter_format::Progress;
-use millrace_model::{Offset, PartitionId, TopicId};
+use millrace_model::{Offset, PartitionId, TopicId, message};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,13 +79,13 @@ impl Reader {
         partitions.retain(|partition| cursor.partition.is_none_or(|wanted| wanted == partition.get()));
         let mark = cursor::mark(leaders.topic.id);
         if cursor.topic.is_some_and(|topic| topic != mark) || cursor.edges.len() > partitions.len() {
-            return Err(invalid(format!(
+            return Err(invalid(message!(
                 "`cursor` belongs to another topic, or {name} was recreated; begin without it"
             )));
         }
         if partitions.is_empty() {
             let last = count.saturating_sub(1);
-            return Err(not_found(format!("{name} has no such partition; choose one from 0 to {last}")));
+            return Err(not_found(message!("{name} has no such partition; choose one from 0 to {last}")));
         }
         // All records of a partition that was added since are newer than the cursor.
         let edges = std::mem::take(&mut cursor.edges).into_iter();
@@ -281,7 +281,7 @@ impl Reader {
             let job = plugins.in_background(move |cancel| (scan.run(cancel), scan, turn));
             let outcome;
             (outcome, scan, turn) = job.await.ok_or_else(panicked)?;
-            outcome.map_err(|reason| ControlError::Unavailable(format!("the records cannot be scanned: {reason}")))?;
+            outcome.map_err(|reason| ControlError::Unavailable(message!("the records cannot be scanned: {reason}")))?;
         }
         scan.until = page_end;
         drop(turn);

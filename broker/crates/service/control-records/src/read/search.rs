@@ -6,8 +6,8 @@ use millrace_access::Caller;
 use millrace_config::builtin::CONDITION;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{Attachment, FaultPolicy, Limits, PluginReference, Stage};
-use millrace_model::Batch;
 use millrace_model::record::{NewRecord, Records};
+use millrace_model::{Batch, message};
 use millrace_plugin_host::{AttachError, CallerIdentity, CancelToken};
 use millrace_plugins::sandbox::{Purpose, Sandbox, Trace};
 use millrace_plugins::{AttachmentFault, SANDBOX_MEMORY, Stores, TracedRecords};
@@ -88,7 +88,7 @@ async fn sandbox(service: &RecordService, topic: &str, condition: &str) -> Resul
         AttachmentFault::Attach(AttachError::Configure(reason)) => {
             ControlError::Condition(millrace_files::serde_text::plain(&reason))
         }
-        cause => ControlError::Unavailable(format!("the search does not start: {cause}")),
+        cause => ControlError::Unavailable(message!("the search does not start: {cause}")),
     })
 }
 

@@ -25,7 +25,7 @@ use millrace_api::SqlProgress;
 use millrace_client::{FetchedPartition, Isolation, OffsetSpec};
 use millrace_control::{ControlError, required};
 use millrace_follow::{IndexKind, IndexQuery};
-use millrace_model::{Offset, PartitionId, TopicId};
+use millrace_model::{Offset, PartitionId, TopicId, message};
 use millrace_topic_io::hidden::deletes_hidden_rows;
 use portion::{Backlog, Choice, Portion};
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,7 +147,7 @@ impl SequentialReader {
                 }
                 let Some(partition) = first.unread().next() else { break };
                 if matches!(&first.backlog.choice, Choice::Surveying(survey) if survey.memory() > memory) {
-                    let reason = format!(
+                    let reason = message!(
                         "the source of {} has too many keys to find the rows that have left the view; query the source, \
                          or give a topic the query",
                         leaders.topic.name
@@ -312,7 +312,7 @@ impl SequentialReader {
         let reason = self.unreadable(partition, reason);
         let since = self.failure.take().map_or_else(Instant::now, |(since, _)| since);
         if since.elapsed() > PATIENCE {
-            return Err(ControlError::Unavailable(reason));
+            return Err(ControlError::Unavailable(reason.into()));
         }
         self.failure = Some((since, reason));
         pause(0).await;
@@ -406,7 +406,7 @@ impl SequentialReader {
                 }
                 Ok(fetched) => self.keep(partition, fetched),
                 Err(failure) if partition == first && failure.is_permanent => {
-                    return Err(ControlError::Unavailable(self.unreadable(first, &failure.reason)));
+                    return Err(ControlError::Unavailable(self.unreadable(first, &failure.reason).into()));
                 }
                 Err(failure) if partition == first => reason = failure.reason,
                 Err(_) => {}

@@ -6,6 +6,7 @@ use crate::RecordService;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{RecordsAnswer, RecordsQuery};
 use millrace_control::ControlError;
+use millrace_model::message;
 use millrace_shares::Permit;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,7 +105,7 @@ impl RecordStream {
         {
             let count = failed.partitions.len();
             let reason = &failed.reason;
-            return Err(ControlError::Unavailable(format!("{count} partitions cannot be read: {reason}")));
+            return Err(ControlError::Unavailable(message!("{count} partitions cannot be read: {reason}")));
         }
         self.left = self.left.map(|left| left - page.records.len());
         self.is_idle = page.complete || !progress.unanswered.is_empty() && page.records.len() < limit;

@@ -11,8 +11,9 @@ use millrace_api::{Destination, ErrorKind, IngestAnswer, IngestFailure, RefusedL
 use millrace_control::{ControlError, IngestError};
 use millrace_http::{
     Answer, ApiError, BytesRejection, Call, Content, HeaderMap, IntoResponse, MAX_REQUEST, PathRejection, Response,
-    Route, Rule, StatusCode, header, json, json_with, status, to_service,
+    Route, Rule, StatusCode, header, json, json_with, status, to_service, with_messages,
 };
+use millrace_model::{Message, message};
 use millrace_schema::Part as RecordPart;
 use serde_json::Value;
 use std::sync::Arc;
@@ -59,13 +60,13 @@ fn format(headers: &HeaderMap) -> Result<Format, ApiError> {
 
 /// Adds to the error about records that have not reached a log.
 fn unstored(ApiError(answer): ApiError) -> ApiError {
-    ApiError::new(answer.kind, answer.error + UNSTORED)
+    ApiError::new(answer.kind, message!("{}{UNSTORED}", answer.error))
 }
 
 fn unread(rejection: BytesRejection) -> ApiError {
     let mut error = ApiError::from(rejection);
     if error.0.kind == ErrorKind::TooLarge {
-        error.0.error += &format!("; post at most {MAX_REQUEST} bytes at a time");
+        error.0.error.push(&message!("; post at most {MAX_REQUEST} bytes at a time"));
     }
     error
 }
@@ -78,7 +79,7 @@ fn invalid_path(rejection: PathRejection) -> Response {
 /// The reason why a request ends before its last record is stored.
 enum Failure {
     /// The topic refuses a batch: the error, and the lines at fault with their reasons.
-    Refused(String, Vec<RefusedLine>),
+    Refused(Message, Vec<RefusedLine>),
     /// No record of the batch is stored.
     Unstored(ApiError),
     /// The batch may be stored, although it was not acknowledged.
@@ -121,17 +122,25 @@ impl Failure {
                     (false, None) => "; correct or remove the refused lines, and post all again",
                     (false, Some(_)) => "; correct or remove the refused lines",
                 };
-                (ErrorKind::Refused, format!("{reason}{advice}"), Some(records))
+                (ErrorKind::Refused, message!("{reason}{advice}", advice = Message::from(advice)), Some(records))
             }
         };
-        let mut answer =
-            IngestFailure { error: format!("{error}{ending}"), kind, next_line: None, refused, stored: None };
+        let mut answer = IngestFailure {
+            error: message!("{error}{ending}", ending = Message::from(ending)),
+            kind,
+            next_line: None,
+            refused,
+            stored: None,
+        };
         if let Some((stored, line)) = stored {
             let next = line + 1;
-            answer.error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
+            answer.error = message!(
+                "{error}; the lines up to {line} are stored, and {others}; continue at line {next}",
+                others = Message::from(others)
+            );
             (answer.stored, answer.next_line) = (Some(stored), Some(next));
         }
-        json_with(status(kind), &answer)
+        with_messages(json_with(status(kind), &answer), vec![answer.error])
     }
 }
 

@@ -8,7 +8,8 @@ use millrace_api::{
     ReleaseRequest,
 };
 use millrace_http::Rule::Topic;
-use millrace_http::{Answer, ApiError, Call, Content, Route, StatusCode, failure, json, to_service};
+use millrace_http::{Answer, ApiError, Call, Content, Route, StatusCode, failure, json, to_service, with_messages};
+use millrace_model::{Message, message};
 use millrace_protocol::jobs::JobAction;
 use std::sync::Arc;
 
@@ -90,12 +91,15 @@ async fn acknowledge(
         (None, Some(first)) => (ErrorKind::Conflict, first, "the failed ones have changed nothing"),
         (None, None) => return Ok(json(&ReceiptsAnswer { acknowledged: receipts.len() })),
     };
-    let error = format!(
+    // The body has the reason as it is in `failed`, too.
+    let error = message!(
         "{} of {} receipts have failed, and any others have taken effect; {advice}. At index {}: {}",
         failed.len(),
         receipts.len(),
         example.index,
-        example.reason
+        Message::own(example.reason.clone()),
+        advice = Message::from(advice)
     );
-    Ok(failure(kind, &ReceiptsFailure { error, kind, failed }))
+    let answer = ReceiptsFailure { error, kind, failed };
+    Ok(with_messages(failure(kind, &answer), vec![answer.error]))
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use millrace_api::ErrorKind;
 use millrace_http::{ApiError, Body, BodyDataStream, Counted, MAX_REQUEST};
+use millrace_model::{Message, message};
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use text_lines::Form;
@@ -45,7 +46,8 @@ impl<'a> JsonLines<'a> {
             }
             if self.rest.len() > MAX_REQUEST {
                 let line = self.line + 1;
-                let reason = format!("line {line} has more than {MAX_REQUEST} bytes; end each record with a line feed");
+                let reason =
+                    message!("line {line} has more than {MAX_REQUEST} bytes; end each record with a line feed");
                 return Err(ApiError::new(ErrorKind::TooLarge, reason));
             }
             self.fill().await?;
@@ -120,6 +122,7 @@ fn check(line: usize, value: &[u8]) -> Result<(), ApiError> {
     Err(invalid(format!("the record in line {line} {reason}, or post it as application/octet-stream")))
 }
 
+/// The reason must quote only the request.
 pub(crate) fn invalid(reason: String) -> ApiError {
-    ApiError::new(ErrorKind::InvalidRequest, reason)
+    ApiError::new(ErrorKind::InvalidRequest, Message::own(reason))
 }

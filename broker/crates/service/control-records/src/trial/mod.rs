@@ -17,6 +17,7 @@ use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, Nod
 use millrace_control_plan::planner::refused;
 use millrace_control_plan::{Desired, FilePlanner};
 use millrace_metadata::{Attachment, Follow, REPARTITION_PREFIX, Stage};
+use millrace_model::message;
 use millrace_model::record::Records;
 use millrace_plugins::sandbox::{Destination, Purpose, Runner, Step};
 use millrace_plugins::typed::Typing;
@@ -110,7 +111,7 @@ impl TrialService {
         let query = request.records.clone().unwrap_or_else(newest);
         let limit = query.limit.unwrap_or(RECORDS.0);
         if !(1..=RECORDS.1).contains(&limit) || query.stream || query.follow {
-            return Err(invalid(format!(
+            return Err(invalid(message!(
                 "a trial takes 1 to {} records, and neither `stream` nor `follow`",
                 RECORDS.1
             )));
@@ -131,8 +132,9 @@ impl TrialService {
             let permit = self.records.budget().trial().await;
             trial.start(&request.bundle).await.map(|()| permit)
         };
-        let late =
-            |_| ControlError::unavailable("the plugins are still being compiled, or other trials run; try again");
+        let late = |_| {
+            ControlError::Unavailable("the plugins are still being compiled, or other trials run; try again".into())
+        };
         let _permit = timeout(START_TIME, start.boxed()).await.map_err(late)??;
         let mut page =
             Reader::open(&self.records, caller, source, options).await?.page(limit as usize, READ_TIME).await?;

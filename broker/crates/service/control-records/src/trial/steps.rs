@@ -7,7 +7,7 @@ use millrace_access::{Operation, Resource, rights};
 use millrace_api::{RecordOrder, RecordsQuery, TrialOutcome, TrialRecord, TrialResult};
 use millrace_control::{ControlError, required};
 use millrace_metadata::is_merged;
-use millrace_model::Batch;
+use millrace_model::{Batch, Message};
 use millrace_plugins::RecordOrigin;
 use millrace_plugins::sandbox::{Portion, Trace};
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl Trial<'_> {
         self.runner.next_number = Some(1);
         let outcomes = Outcomes::new(self.pipelines.clone(), found, self.cut);
         let outcomes = self.runner.run(required(&self.service.sandboxes)?, outcomes).await;
-        let (results, notes) = outcomes.map_err(|error| ControlError::Unavailable(error.to_string()))?.finish();
+        let (results, notes) = outcomes.map_err(|error| ControlError::Unavailable(Message::of(&error)))?.finish();
         self.notes.extend(notes);
         self.notes.dedup();
         Ok(results)

@@ -5,7 +5,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, JobPosition};
 use millrace_control::requests::{existing, refusal};
 use millrace_control::{ControlError, required};
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{Message, Offset, PartitionId, message};
 use millrace_share::{CancelError, StateKey};
 
 impl GroupService {
@@ -21,22 +21,22 @@ impl GroupService {
         let (image, index) = (self.metadata.image(), PartitionId::new(*partition));
         let topic = existing(&image, topic_name)?;
         if image.source(topic).partition(index).is_none() {
-            return Err(refusal(ErrorKind::NotFound, format!("the topic {topic_name} has no partition {partition}")));
+            return Err(refusal(ErrorKind::NotFound, message!("the topic {topic_name} has no partition {partition}")));
         }
         let (group, _) = self.find_group(caller, name).await?.ok_or_else(|| unknown(name))?;
         let (queues, key) = (required(&self.queues)?, StateKey { group: name.into(), at: topic.at(index) });
-        let subject = format!("the job at {partition}:{offset} of {topic_name}");
-        let unconfirmed = |reason: String| {
-            refusal(ErrorKind::Unavailable, format!("{subject} may not be cancelled: {reason}; try again"))
+        let subject = message!("the job at {partition}:{offset} of {topic_name}");
+        let unconfirmed = |reason: Message| {
+            refusal(ErrorKind::Unavailable, message!("{subject} may not be cancelled: {reason}; try again"))
         };
-        if !group.is_share() || !queues.has_begun(&key).await.map_err(|error| unconfirmed(error.to_string()))? {
+        if !group.is_share() || !queues.has_begun(&key).await.map_err(|error| unconfirmed(Message::of(&error)))? {
             let reason =
-                format!("the group {name:.250} does not read partition {partition} of {topic_name} as a queue");
+                message!("the group {name:.250} does not read partition {partition} of {topic_name} as a queue");
             return Err(refusal(ErrorKind::Conflict, reason));
         }
         queues.cancel(&key, Offset::new(*offset)).await.map_err(|error| match error {
             CancelError::Refused(reason) => {
-                refusal(ErrorKind::Conflict, format!("{subject} cannot be cancelled: {reason}"))
+                refusal(ErrorKind::Conflict, message!("{subject} cannot be cancelled: {reason}"))
             }
             CancelError::Unconfirmed(reason) => unconfirmed(reason),
         })?;

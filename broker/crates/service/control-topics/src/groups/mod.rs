@@ -21,6 +21,7 @@ use millrace_control::stats::{
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, required};
 use millrace_group_reader as read;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
+use millrace_model::message;
 use millrace_share::Queues;
 use millrace_topic_io::TopicIo;
 use serde_json::json;
@@ -174,7 +175,7 @@ impl GroupService {
         if name.is_empty() || name.len() > LONGEST_NAME {
             return Err(refusal(
                 ErrorKind::InvalidRequest,
-                format!("the name of a group has 1 to {LONGEST_NAME} bytes"),
+                message!("the name of a group has 1 to {LONGEST_NAME} bytes"),
             ));
         }
         // Asking for a coordinator would create this topic.
@@ -255,23 +256,23 @@ fn step_title(guard: &Guard, caller: &Caller, image: &Image, group: &str) -> Opt
 fn check_idle(image: &Image, name: &str, members: &[GroupMember]) -> Result<(), ControlError> {
     let reason = match (owner_of_group(image, name).filter(|_| image.is_group_of_follower(name)), members.first()) {
         (Some(GroupOwner::Plugin { topic, name }), _) => {
-            format!(
+            message!(
                 "holds the offsets of the plugin {name} of {topic}; use \
                  `millrace plugin reset`, or remove the plugin"
             )
         }
         (Some(GroupOwner::Connector { name }), _) => {
-            format!(
+            message!(
                 "holds the offsets of the connector {name}; stop the connector first with `millrace connector stop`"
             )
         }
-        (_, Some(GroupMember { client, host, .. })) => format!(
+        (_, Some(GroupMember { client, host, .. })) => message!(
             "has active members ({}), such as {client:.100} at {host:.100}; stop all of them, and try again",
             members.len()
         ),
         _ => return Ok(()),
     };
-    Err(refusal(ErrorKind::Conflict, format!("the group {name:.250} {reason}")))
+    Err(refusal(ErrorKind::Conflict, message!("the group {name:.250} {reason}")))
 }
 
 fn revision_of(positions: &[GroupPosition]) -> Revision {
@@ -279,16 +280,16 @@ fn revision_of(positions: &[GroupPosition]) -> Revision {
 }
 
 fn moved(name: &str) -> ControlError {
-    let reason = format!(
+    let reason = message!(
         "the group {name:.250} has got other offsets after this change was shown, so nothing has changed; look at it again"
     );
     refusal(ErrorKind::Conflict, reason)
 }
 
 fn unknown(name: &str) -> ControlError {
-    refusal(ErrorKind::NotFound, format!("there is no group {name:.250}"))
+    refusal(ErrorKind::NotFound, message!("there is no group {name:.250}"))
 }
 
 fn failed(name: &str, error: &ClientError) -> ControlError {
-    failure(&format!("the group {name:.250}"), error)
+    failure(&message!("the group {name:.250}"), error)
 }

@@ -11,7 +11,7 @@ use millrace_control::stats::count;
 use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::Counter;
 use millrace_metadata::Image;
-use millrace_model::{IntoOrdered as _, Offset, PartitionId};
+use millrace_model::{IntoOrdered as _, Offset, PartitionId, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -51,7 +51,7 @@ impl GroupService {
         let partitions = self.partitions_to_seek(caller, &image, &request.topics, model.as_ref().unwrap_or(&before))?;
         if partitions.is_empty() {
             let reason =
-                format!("there are no committed offsets to start from; name the topics for the group {name:.250}");
+                message!("there are no committed offsets to start from; name the topics for the group {name:.250}");
             return Err(if group.is_none() && model.is_none() {
                 unknown(name)
             } else {
@@ -69,7 +69,7 @@ impl GroupService {
             let is_share = group.is_some_and(|it| it.is_share());
             let stored = WHILE_LOADING.run(|| store(&client, name, is_share, &answer.partitions)).await;
             stored.map_err(|error| {
-                failure(&format!("the group {name:.250} may have only some of the offsets"), &error)
+                failure(&message!("the group {name:.250} may have only some of the offsets"), &error)
             })?;
             self.guard.changed(caller, "seek-group", name);
             required(&self.stats)?.expire_groups().await;
@@ -181,7 +181,7 @@ fn choose_shown(group: &str, choices: &mut [Choice], shown: &SeekAnswer) -> Resu
 fn check_offset(target: &SeekTarget, choices: &[Choice]) -> Result<(), ControlError> {
     match target {
         SeekTarget::Offset(offset @ LEAST_TIME..) if choices.iter().all(|it| it.offsets.end() < offset) => {
-            let reason = format!(
+            let reason = message!(
                 "the offset {offset} is beyond the end of each partition, and looks like a time; give it as a time \
                  (`--to @{offset}`), or seek to the end"
             );

@@ -10,7 +10,7 @@ use millrace_api::{
 };
 use millrace_http::Rule::{Each, Topic};
 use millrace_http::{
-    Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, planned, to_service, with_warnings,
+    Answer, Call, Content, IntoResponse, Route, StatusCode, json, paged, partial, planned, to_service, with_messages,
     within_limit,
 };
 use serde_json::{Map, Value};
@@ -126,5 +126,6 @@ async fn alter(service: Arc<TopicService>, call: Call) -> Answer {
 
 async fn trim(service: Arc<TopicService>, call: Call) -> Answer {
     let request = call.json().await?;
-    Ok(with_warnings(json(&service.trim(&call.caller, call.name(), &request).await?)))
+    let answer = service.trim(&call.caller, call.name(), &request).await?;
+    Ok(with_messages(json(&answer), answer.warnings))
 }

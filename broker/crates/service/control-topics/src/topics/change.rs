@@ -37,7 +37,7 @@ impl TopicService {
         let (numbers, configs) =
             ((partitions.map(i32::from), replication_factor.map(i16::from)), as_numbers::<Vec<_>>(configs));
         let created = client_for(&self.io, caller)?.create_topic(&name, numbers, &configs).await;
-        created.map_err(|error| failure(&format!("{name:.250} is not created"), &error))?;
+        created.map_err(|error| failure(&message!("{name:.250} is not created"), &error))?;
         let topic = self.metadata.topic(&name)?;
         self.propagated().await;
         Ok(CreatedTopic {
@@ -57,7 +57,7 @@ impl TopicService {
         }
         existing(&self.metadata.image(), name)?;
         let deleted = client_for(&self.io, caller)?.delete_topic(name, cascade).await;
-        deleted.map_err(|error| failure(&format!("the deletion of {name}"), &error))?;
+        deleted.map_err(|error| failure(&message!("the deletion of {name}"), &error))?;
         self.propagated().await;
         Ok(())
     }
@@ -78,7 +78,10 @@ impl TopicService {
         let set: BTreeMap<_, _> = as_numbers(set.clone());
         for (key, value) in &set {
             if let Some(forms) = forms(key, value) {
-                let reason = format!("Invalid value {value:.100} for configuration {key:.100}: {forms}");
+                let reason = message!(
+                    "Invalid value {value:.100} for configuration {key:.100}: {forms}",
+                    forms = Message::own(forms)
+                );
                 return Err(refusal(ErrorKind::InvalidRequest, reason));
             }
         }
@@ -103,23 +106,23 @@ impl TopicService {
         if self.guard.may(caller, Operation::DescribeConfigs, Resource::topic(name)) {
             differences.configs(&topic.config, &after);
             let unset = delete.iter().filter(|key| !topic.config.contains_key(*key)).take(10);
-            warnings.extend(unset.map(|key| format!("{name} does not set {key:.100}, so there is nothing to delete")));
+            warnings.extend(unset.map(|key| message!("{name} does not set {key:.100}, so there is nothing to delete")));
             warnings.extend(lost_history(topic, &after, &image));
         } else {
             stops.push(message!("the differences are not shown, because that needs DESCRIBE_CONFIGS on {name}"));
             hazards
                 .iter_mut()
-                .for_each(|hazard| hazard.text = format!("{name} keeps fewer records with these configs"));
+                .for_each(|hazard| hazard.text = message!("{name} keeps fewer records with these configs"));
         }
-        warnings.extend(stops.iter().map(ToString::to_string));
+        warnings.extend(stops.iter().cloned());
         if has_file(&image, topic) && !differences.all.is_empty() {
-            warnings.push(format!(
+            warnings.push(message!(
                 "{name} has a topic file; if that names these configs, change it too, or the next apply undoes it"
             ));
         }
         let answer = answer(&image, differences, hazards, &stops, expect.as_deref())?;
         let altered = client_for(&self.io, caller)?.alter_topic_configs(name, &changes, *dry_run, *cascade).await;
-        altered.map_err(|error| failure(&format!("the configs of {name}"), &error))?;
+        altered.map_err(|error| failure(&message!("the configs of {name}"), &error))?;
         Ok(self.finished(PlanAnswer { impacts, warnings, ..answer }, *dry_run).await)
     }
 
@@ -139,22 +142,22 @@ impl TopicService {
         let mut differences = Differences::of(name);
         differences.push("partitions", Some(topic.partitions.len().into()), Some(total.into()));
         let mut warnings =
-            vec!["producers then choose other partitions for most keys, and this cannot be undone".to_owned()];
+            vec![message!("producers then choose other partitions for most keys, and this cannot be undone")];
         warnings.extend(reordered_rows(topic, &image));
         let more = NewPartitions { topic: topic.id, total, assignment: None, seed: 0 };
         let change = Command::CreatePartitions { topics: vec![more] };
         let change = self.guard.authorizer().overriding(&image, caller, change, cascade, 0);
         let stops = stopped_dependents(&image, &change);
-        warnings.extend(stops.iter().map(ToString::to_string));
+        warnings.extend(stops.iter().cloned());
         if has_file(&image, topic) {
-            warnings.push(format!(
+            warnings.push(message!(
                 "{name} has a topic file; if that has fewer than {total} partitions, the next apply fails"
             ));
         }
         let hazards = self.hazards(caller, &image, &[change]).await?;
         let answer = answer(&image, differences, hazards, &stops, expect.as_deref())?;
         let added = client_for(&self.io, caller)?.add_partitions(name, total, dry_run, cascade).await;
-        added.map_err(|error| failure(&format!("the partitions of {name}"), &error))?;
+        added.map_err(|error| failure(&message!("the partitions of {name}"), &error))?;
         Ok(self.finished(PlanAnswer { warnings, ..answer }, dry_run).await)
     }
 
@@ -187,16 +190,9 @@ fn answer(
     stops: &[Message],
     expected: Option<&str>,
 ) -> Result<PlanAnswer, ControlError> {
-    let texts: Vec<_> = stops.iter().map(ToString::to_string).collect();
-    let version = version(image, &differences.all, &hazards, &texts);
+    let version = version(image, &differences.all, &hazards, stops);
     check_version(expected, &version)?;
-    Ok(PlanAnswer {
-        differences: differences.all,
-        hazards,
-        version: Some(version),
-        messages: stops.to_vec(),
-        ..PlanAnswer::default()
-    })
+    Ok(PlanAnswer { differences: differences.all, hazards, version: Some(version), ..PlanAnswer::default() })
 }
 
 /// Returns true if a topic has something that a file has given it. The metadata does not say which other topics have one.

@@ -6,7 +6,7 @@ use millrace_api::{ExpectQuery, Revision};
 use millrace_control::ControlError;
 use millrace_control::requests::require_revision;
 use millrace_metadata::{Conflict, DependentPart, Image, Topic, topic_of_file};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use serde_json::json;
 
 impl TopicService {
@@ -37,7 +37,7 @@ impl TopicService {
         let image = self.metadata.image();
         let topic = existing(&image, name)?;
         let present = revision(topic, &self.dependents(caller, &image, topic));
-        require_revision(expected, &present, &format!("the topic {name} or what depends on it"))
+        require_revision(expected, &present, &message!("the topic {name} or what depends on it"))
     }
 }
 

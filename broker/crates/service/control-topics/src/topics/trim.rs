@@ -9,7 +9,7 @@ use millrace_control::requests::{chosen, client_for, failure, offsets, refusal};
 use millrace_control::{ControlError, required};
 use millrace_control_plan::impact::{Counter, Deletions};
 use millrace_metadata::Topic;
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message};
 
 impl TopicService {
     /// Deletes the records before a place, or only counts them.
@@ -24,7 +24,7 @@ impl TopicService {
         let topic_id = topic.id.get().to_string();
         if request.expect.as_ref().is_some_and(|shown| shown.topic_id != topic_id) {
             let reason =
-                format!("{name} was deleted and created again after the trim was shown, so nothing is deleted");
+                message!("{name} was deleted and created again after the trim was shown, so nothing is deleted");
             return Err(refusal(ErrorKind::Conflict, reason));
         }
         let chosen = chosen(&image, topic, request.partitions.as_deref())?;
@@ -42,7 +42,7 @@ impl TopicService {
         let deleted = partitions.iter().map(|it| (it.partition, it.before..it.after)).into_map();
         let warnings = deletions.of_trim(topic, &deleted).await;
         if !request.dry_run {
-            let subject = format!("the trim of {name} is incomplete, and some partitions may be trimmed");
+            let subject = message!("the trim of {name} is incomplete, and some partitions may be trimmed");
             delete(&client, name, chosen, &partitions).await.map_err(|error| failure(&subject, &error))?;
         }
         Ok(TrimAnswer { topic_id, partitions, exact, applied: !request.dry_run, warnings })
@@ -60,7 +60,7 @@ fn check(topic: &Topic, keys: &BrokerKeys) -> Result<(), ControlError> {
         }
         _ => return Ok(()),
     };
-    Err(refusal(ErrorKind::Conflict, format!("{} {reason}", topic.name)))
+    Err(refusal(ErrorKind::Conflict, message!("{} {reason}", topic.name, reason = Message::from(reason))))
 }
 
 /// Returns the first offset of each partition before and after a trim.
@@ -82,7 +82,7 @@ async fn ranges(
     let range = |((partition, wanted), (before, end)): ((&PartitionRef, i64), (i64, i64))| {
         let PartitionRef { topic, index, .. } = partition;
         if !(0..=end).contains(&wanted) {
-            let reason = format!(
+            let reason = message!(
                 "partition {index} of {topic} ends at {end}; choose an offset from 0 to that, or other partitions"
             );
             return Err(refusal(ErrorKind::Conflict, reason));

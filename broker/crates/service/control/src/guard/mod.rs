@@ -12,6 +12,7 @@ use millrace_access::{
 use millrace_cluster::ClusterHandle;
 use millrace_config::builtin::Builtin;
 use millrace_metadata::Image;
+use millrace_model::{Message, message};
 use std::sync::Arc;
 use tracing::Span;
 
@@ -55,7 +56,7 @@ impl Guard {
             return Ok(());
         }
         let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
-        Err(ControlError::unavailable(reason))
+        Err(ControlError::Unavailable(reason.into()))
     }
 
     /// Decides whether a caller may do something. Each operation calls this before it validates or reveals anything.
@@ -81,7 +82,7 @@ impl Guard {
         }
         let right = Right::new(Operation::Describe, Resource::CLUSTER);
         let refused = self.authorizer.require(&self.metadata.image(), caller, std::slice::from_ref(&right));
-        Ok(refused.map_err(|_| Denied::new(caller, format!("{right}, and has no other right")))?)
+        Ok(refused.map_err(|_| Denied::new(caller, message!("{right}, and has no other right")))?)
     }
 
     /// Refuses a caller that may push no plugin. A component gets its name later.
@@ -139,8 +140,8 @@ impl Guard {
             if self.may(caller, Operation::Describe, Resource::topic(source)) {
                 return denied;
             }
-            let operation = format!("{operation:?}").to_uppercase();
-            Denied::new(caller, format!("{operation} on the source of the view {:?}", view.name))
+            let operation = Message::own(format!("{operation:?}").to_uppercase());
+            Denied::new(caller, message!("{operation} on the source of the view {:?}", view.name))
         })?)
     }
 

@@ -2,7 +2,7 @@
 
 use super::SchemaChecks;
 use crate::plan::steps::key_columns;
-use crate::plan::{GivenSchema, StoredTypes, Target, TopicColumns, Versions, record_name};
+use crate::plan::{GivenSchema, StoredTypes, Target, TooManyTags, TopicColumns, Versions, record_name};
 use futures::future::BoxFuture;
 use millrace_access::{Caller, Operation, Resource, Right};
 use millrace_api::ErrorKind;
@@ -13,6 +13,7 @@ use millrace_control::requests::unknown_topic;
 use millrace_control_plan::Plan;
 use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
+use millrace_model::message;
 use millrace_schema::{Catalog as _, Query};
 use millrace_sql::KeyIndex;
 use std::collections::BTreeMap;
@@ -99,8 +100,7 @@ impl SchemaChecks {
             let TopicSchemas { registry, key, value, .. } = TopicSchemas::of(name, configs);
             let keys = self.versions(image, registry.as_deref(), &key).await?;
             let values = self.versions(image, registry.as_deref(), &value).await?;
-            let mut columns =
-                TopicColumns::of(configs, &keys, &values).map_err(|error| unusable(name, &error.to_string()))?;
+            let mut columns = TopicColumns::of(configs, &keys, &values).map_err(|error| unusable(name, &error))?;
             query.into_iter().for_each(|query| StoredTypes::of(query).describe(&mut columns));
             Ok(columns)
         })
@@ -117,16 +117,16 @@ impl SchemaChecks {
             let TopicSchemas { registry, value, .. } = TopicSchemas::of(name, configs);
             let Some(subject) = subject_of(&value).map(str::to_owned) else {
                 return Ok(Target::Refused(
-                    "the results need one subject; name it with \"millrace.value.subject\"".to_owned(),
+                    "the results need one subject; name it with \"millrace.value.subject\"".into(),
                 ));
             };
             let versions = self.versions(image, registry.as_deref(), &value).await?;
             let is_outside = self.is_outside_registry(registry.as_deref());
-            Ok(match GivenSchema::new(&value, &versions).map_err(|error| unusable(name, &error.to_string()))? {
+            Ok(match GivenSchema::new(&value, &versions).map_err(|error| unusable(name, &error))? {
                 Some(given) if is_outside || given.record_name() != Some(&record_name(file)) => {
                     Target::Latest(subject, given)
                 }
-                None if is_outside => Target::Refused(format!(
+                None if is_outside => Target::Refused(message!(
                     "files cannot register a schema in an outside registry; register one for the results under {subject} \
                  there, set \"millrace.schema.registry\" = \"{BUILT_IN}\""
                 )),
@@ -187,7 +187,8 @@ impl SchemaChecks {
                         continue;
                     }
                     if let Some(conflict) = self.conflicts_of_query(&after, &query).await.first() {
-                        plan.warnings.push(format!("in {file}, {conflict}; apply the file of {file} with these files"));
+                        plan.warnings
+                            .push(message!("in {file}, {conflict}; apply the file of {file} with these files"));
                     }
                 }
             }
@@ -227,6 +228,6 @@ fn subject_of(part: &PartSchemas) -> Option<&str> {
     }
 }
 
-fn unusable(topic: &str, reason: &str) -> ControlError {
-    ControlError::Other { kind: ErrorKind::Conflict, reason: format!("a query cannot use {topic}, because {reason}") }
+fn unusable(topic: &str, reason: &TooManyTags) -> ControlError {
+    ControlError::Other { kind: ErrorKind::Conflict, reason: message!("a query cannot use {topic}, because {reason}") }
 }
