@@ -496,16 +496,19 @@ impl Records {
         out: &mut Applied,
     ) -> Result<(), Fault> {
         let [key_at, key_len, value_at, value_len, headers_at, headers_len, ..] = new;
-        let field = |at, len, old: &'_ [u32; 2]| match len {
-            AS_IT_WAS => Ok(self.old_field(*old)),
-            _ => bytes(data, [at, len], i).map(|field| field.map(<[u8]>::to_vec)),
-        };
         let [old_key, old_key_len, old_value, old_value_len, ..] = *words;
-        let key = field(key_at, key_len, &[old_key, old_key_len])?;
-        let value = field(value_at, value_len, &[old_value, old_value_len])?;
-        let headers = match headers_len {
-            AS_IT_WAS => self.part(layout.headers, layout.end).to_vec(),
-            _ => counted_headers(bytes(data, [headers_at, headers_len], i)?, i)?,
+        let field = |[at, len]: [u32; 2], old| match len {
+            AS_IT_WAS => Ok(self.old_field(old)),
+            _ => bytes(data, [at, len], i),
+        };
+        let key = field([key_at, key_len], [old_key, old_key_len])?;
+        let value = field([value_at, value_len], [old_value, old_value_len])?;
+        // Only the headers of the original record have their number in front.
+        let (header_count, headers) = if headers_len == AS_IT_WAS {
+            (None, self.part(layout.headers, layout.end))
+        } else {
+            let headers = bytes(data, [headers_at, headers_len], i)?.unwrap_or_default();
+            (Some(count_headers(headers, i)?), headers)
         };
         let time = match timestamp(&new) {
             i64::MIN => timestamp(words),
@@ -517,23 +520,27 @@ impl Records {
         let body = 1
             + varlong_len(delta)
             + varlong_len(layout.offset_delta.into())
-            + field_len(key.as_deref())
-            + field_len(value.as_deref())
+            + field_len(key)
+            + field_len(value)
+            + header_count.map_or(0, varlong_len)
             + headers.len();
         self.check_size(body, out)?;
         write_varlong(&mut out.bytes, body as i64);
         out.bytes.push(self.part(layout.body, layout.body + 1).first().copied().unwrap_or(0));
         write_varlong(&mut out.bytes, delta);
         write_varlong(&mut out.bytes, layout.offset_delta.into());
-        put_field(&mut out.bytes, key.as_deref());
-        put_field(&mut out.bytes, value.as_deref());
-        out.bytes.extend_from_slice(&headers);
+        put_field(&mut out.bytes, key);
+        put_field(&mut out.bytes, value);
+        if let Some(count) = header_count {
+            write_varlong(&mut out.bytes, count);
+        }
+        out.bytes.extend_from_slice(headers);
         out.count_changed(time);
         Ok(())
     }
 
-    fn old_field(&self, [at, len]: [u32; 2]) -> Option<Vec<u8>> {
-        if len == NULL { None } else { Some(self.part(at, at.saturating_add(len)).to_vec()) }
+    fn old_field(&self, [at, len]: [u32; 2]) -> Option<&[u8]> {
+        if len == NULL { None } else { Some(self.part(at, at.saturating_add(len))) }
     }
 
     #[inline]
@@ -557,19 +564,15 @@ fn check_rejections(range: &Range<usize>, answer: &Answer) -> Result<(), Fault> 
     Ok(())
 }
 
-/// Checks the headers from the guest and returns them with their number in front.
-fn counted_headers(headers: Option<&[u8]>, i: usize) -> Result<Vec<u8>, Fault> {
-    let headers = headers.unwrap_or_default();
+/// Checks the headers from the guest and returns their number.
+fn count_headers(headers: &[u8], i: usize) -> Result<i64, Fault> {
     let mut cursor = Cursor::new(headers, 0);
     let mut count = 0_i64;
     while cursor.at() < headers.len() {
         skip_headers(&mut cursor, 1).ok_or_else(|| fault(format!("record {i}: its headers are malformed")))?;
         count += 1;
     }
-    let mut out = Vec::with_capacity(headers.len() + 2);
-    write_varlong(&mut out, count);
-    out.extend_from_slice(headers);
-    Ok(out)
+    Ok(count)
 }
 
 #[inline]
