@@ -16,7 +16,7 @@ use millrace_metadata::{Image, Topic};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
 use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
-use millrace_plugins::{KeyChange, KeyedStore, RoutePartition, StoredValue};
+use millrace_plugins::{ChangePage, ChangeView, KeyChange, KeyedStore, RoutePartition, StoredValue};
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
 use millrace_topic_io::{TopicError, TopicIo, topic_config};
 use serde::{Deserialize, Serialize};
@@ -223,7 +223,7 @@ impl Changelog {
             let (time, changes) = state.take_changes().map_err(FollowError::State)?;
             state.settle().map_err(FollowError::State)?;
             let checkpoint = time.map(|time| Checkpoint { position: offset.get(), time, bytes: Some(state.bytes()) });
-            encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
+            encode(&changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
         let (batches, is_last) = io.compute(take).await??;
         if let Some(refused) = writer.produce(io, batches).await?.first() {
@@ -251,7 +251,7 @@ fn decode(record: &RecordView<'_>) -> Option<KeyChange> {
 
 /// Returns batches with changes of a state, and with the checkpoint after them.
 fn encode(
-    changes: Vec<KeyChange>,
+    changes: &ChangePage,
     checkpoint: Option<Checkpoint>,
     now: Timestamp,
     topic: TopicId,
@@ -265,12 +265,12 @@ fn encode(
     };
     let mut name = ENTRY_PREFIX.to_vec();
     let mut digits = itoa::Buffer::new();
-    for (key, value) in changes {
-        let expires = value.as_ref().and_then(|value| value.expires).map(|expires| digits.format(expires));
+    for ChangeView { key, value, expires } in changes.iter() {
+        let expires = expires.map(|expires| digits.format(expires));
         let header = expires.map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
         name.truncate(ENTRY_PREFIX.len());
-        name.extend_from_slice(&key);
-        append(&name, value.as_ref().map(|value| &*value.bytes), HeaderSource::Pairs(header.as_slice()))?;
+        name.extend_from_slice(key);
+        append(&name, value, HeaderSource::Pairs(header.as_slice()))?;
     }
     if let Some(checkpoint) = checkpoint {
         append(CHECKPOINT, Some(&serde_json::to_vec(&checkpoint)?), HeaderSource::None)?;

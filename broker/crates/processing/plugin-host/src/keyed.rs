@@ -9,12 +9,15 @@
 //!
 //! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
+mod changes;
 mod table;
 
-use crate::ordered::OrderedMap;
+pub use changes::{ChangePage, ChangeView};
+
 use crate::timers::progress::TimerProgress;
 use crate::values::{StoredValue, Values};
 use crate::windows::pending::Addition;
+use changes::AcceptedChanges;
 use millrace_model::lock;
 use millrace_plugin_types::Fault;
 use std::collections::BTreeMap;
@@ -31,7 +34,7 @@ const SCAN: u64 = 256 << 10;
 /// Maximum number of bytes of the entries that one call writes and replaces. They are in memory.
 const UNDO: u64 = 128 << 20;
 /// The tentative changes for which a store keeps memory between calls.
-const KEPT_UNDO: usize = 128;
+const KEPT_UNDO: usize = 1024;
 /// Maximum number of bytes of changes that the caller has not taken.
 const UNTAKEN: u64 = 512 << 20;
 /// [`KeyedStore::take_changes`] ends after the entry with which it has this many bytes.
@@ -133,21 +136,13 @@ impl KeyedStore {
     }
 
     /// Returns a few megabytes of the accepted changes that were not taken yet. The last ones come with the stream time.
-    pub fn take_changes(&self) -> Result<(Option<i64>, Vec<KeyChange>), Fault> {
+    pub fn take_changes(&self) -> Result<(Option<i64>, ChangePage), Fault> {
         let mut entries = self.lock();
         entries.undo_call();
         if entries.is_clearing {
             entries.remove_and_accept(PAGE);
         }
-        let mut changes = Vec::new();
-        let mut bytes = 0;
-        while bytes < PAGE
-            && let Some((key, change)) = entries.changed.pop_first()
-        {
-            entries.changed_bytes -= size(&key, change.value.as_ref());
-            bytes += size(&key, change.value.as_ref());
-            changes.push((key, change.value));
-        }
+        let changes = entries.changed.take(PAGE);
         entries.check(((!entries.is_clearing && entries.changed.is_empty()).then_some(entries.time), changes))
     }
 
@@ -176,15 +171,7 @@ pub(crate) struct Entries {
     time_before_call: i64,
     /// The length of `undo` and the stream time when the current record began.
     before_record: (usize, i64),
-    changed: OrderedMap<Accepted>,
-    changed_bytes: u64,
-}
-
-/// The accepted changes of a key.
-struct Accepted {
-    /// Whether the key had a value before the first one.
-    existed: bool,
-    value: Option<StoredValue>,
+    changed: AcceptedChanges,
 }
 
 fn size(key: &[u8], value: Option<&StoredValue>) -> u64 {
@@ -354,7 +341,7 @@ impl Entries {
         if self.undo_bytes > UNDO {
             return Err(Fault::Trap(format!("one call writes and replaces more than {} MiB of the state", UNDO >> 20)));
         }
-        if self.changed_bytes > UNTAKEN {
+        if self.changed.needed_bytes() > UNTAKEN {
             return Err(Fault::StateStore(format!(
                 "one batch changes more than {} MiB of it; set `rate`",
                 UNTAKEN >> 20
@@ -408,18 +395,9 @@ impl Entries {
 
     fn mark_accepted(&mut self) {
         for ((key, value), before) in self.undo.drain(..) {
-            let mut is_needed = true;
-            self.changed.update(&key, |earlier| {
-                self.changed_bytes -= earlier.as_ref().map_or(0, |it| size(&key, it.value.as_ref()));
-                let existed = earlier.map_or(before.is_some(), |it| it.existed);
-                // A key that came and went needs no tombstone.
-                is_needed = existed || value.is_some();
-                self.changed_bytes += if is_needed { size(&key, value.as_ref()) } else { 0 };
-                Accepted { existed, value }
-            });
-            if !is_needed {
-                self.changed.remove(&key);
-            }
+            let expires = value.as_ref().and_then(|value| value.expires);
+            let value = value.as_ref().map(|value| &*value.bytes);
+            self.changed.add(ChangeView { key: &key, value, expires }, before.is_some());
         }
         self.undo.shrink_to(KEPT_UNDO);
         self.undo_bytes = 0;
@@ -434,8 +412,8 @@ mod tests {
 
     fn changes(store: &KeyedStore) -> (i64, String) {
         let (time, changes) = store.take_changes().unwrap();
-        let show = |(key, value): &KeyChange| match value {
-            Some(value) => format!("{}={} ", key.escape_ascii(), value.bytes.escape_ascii()),
+        let show = |ChangeView { key, value, .. }| match value {
+            Some(value) => format!("{}={} ", key.escape_ascii(), value.escape_ascii()),
             None => format!("-{} ", key.escape_ascii()),
         };
         (time.unwrap(), changes.iter().map(show).collect())

@@ -158,7 +158,8 @@ impl<V> OrderedMap<V> {
     }
 }
 
-fn hash(key: &[u8]) -> u32 {
+/// Returns a hash for uses in which a collision only costs time.
+pub(crate) fn hash(key: &[u8]) -> u32 {
     let mix = |hash: u64, word: u64| (hash.rotate_left(26) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let (words, rest) = key.as_chunks::<8>();
     let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));

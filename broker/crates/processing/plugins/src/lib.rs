@@ -67,8 +67,8 @@ pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
-    InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins, ResultOrdering, Route, RoutePartition,
-    StoredValue, Stores, Values, allocator, description,
+    ChangePage, ChangeView, InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins, ResultOrdering, Route,
+    RoutePartition, StoredValue, Stores, Values, allocator, description,
 };
 
 use futures::FutureExt;

@@ -61,7 +61,7 @@ fn timers_fire_in_the_order_of_time_and_key_with_a_record_and_without() {
     let expected = ["p@15", "a@20", "b@20", "p@25", "moved@30"];
     assert_eq!(record(&with_record, 30, "none", None), expected);
     assert_eq!(wake(&without, 30).concat(), expected);
-    assert_eq!(with_record.take_changes().unwrap().1.len(), 4, "two entries each for `later` and `p`");
+    assert_eq!(with_record.take_changes().unwrap().1.iter().len(), 4, "two entries each for `later` and `p`");
 }
 
 #[test]
