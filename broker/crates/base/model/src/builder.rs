@@ -264,14 +264,44 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: HeaderSource<'_>,
     ) -> Result<(), BuildError> {
-        let base = if self.section.is_empty() { timestamp } else { self.header.base_timestamp };
         let offset_delta = self.section.count();
-        let timestamp_delta = timestamp.since(base);
+        let timestamp_delta = self.delta_of(timestamp);
         self.section.push(&RecordParts { offset_delta, timestamp_delta, key, value, headers })?;
-        self.header.base_timestamp = base;
+        self.note(offset_delta, timestamp);
+        Ok(())
+    }
+
+    /// Appends the key, the value and the headers of a record of another batch. They are copied in one piece.
+    ///
+    /// # Errors
+    /// Like [`Self::append`].
+    pub fn append_copy(&mut self, timestamp: Timestamp, record: &RecordView<'_>) -> Result<(), BuildError> {
+        let offset_delta = self.section.count();
+        let timestamp_delta = self.delta_of(timestamp);
+        let count = self.section.one_more()?;
+        encode::copy(&mut self.section.bytes, record, offset_delta, timestamp_delta)?;
+        self.section.note(count, timestamp_delta);
+        self.note(offset_delta, timestamp);
+        Ok(())
+    }
+
+    /// Returns the timestamp delta of the next record.
+    fn delta_of(&self, timestamp: Timestamp) -> i64 {
+        if self.section.is_empty() { 0 } else { timestamp.since(self.header.base_timestamp) }
+    }
+
+    /// Includes an appended record in the header.
+    fn note(&mut self, offset_delta: i32, timestamp: Timestamp) {
+        if offset_delta == 0 {
+            self.header.base_timestamp = timestamp;
+        }
         self.header.max_timestamp = self.header.max_timestamp.max(timestamp);
         self.header.last_offset_delta = offset_delta;
-        Ok(())
+    }
+
+    /// Reserves memory for this many further bytes of records.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.section.bytes.reserve(bytes);
     }
 
     /// Returns the number of records.

@@ -42,6 +42,7 @@ mod mutex;
 mod ordering;
 mod partitioner;
 mod platform;
+mod preload;
 mod problem_subject;
 pub mod record;
 pub mod rewrite;
@@ -66,6 +67,7 @@ pub use mutex::lock;
 pub use ordering::IntoOrdered;
 pub use partitioner::{partition_of_key, usual_partitions_of_key};
 pub use platform::uses_linux_calls;
+pub use preload::preload;
 pub use problem_subject::ProblemSubject;
 pub use seams::{Clock, Offload, Random, SystemClock, SystemRandom};
 

@@ -31,6 +31,16 @@ pub use varint::{VarintError, read_varint, read_varlong, varint_len, varlong_len
 /// The smallest size of a record in bytes, including its length field.
 pub const MIN_RECORD_LEN: usize = 7;
 
+/// The mean size up to which records are preloaded. Finding larger ones reads only a small part of their bytes.
+const MAX_PRELOADED_LEN: usize = 512;
+
+/// Loads `count` uncompressed records into the processor's cache, unless they are large.
+pub fn preload_records(section: &[u8], count: i32) {
+    if section.len() / MAX_PRELOADED_LEN < usize::try_from(count).unwrap_or(0) {
+        crate::preload(section);
+    }
+}
+
 /// Why bytes are not valid records.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
@@ -100,6 +110,12 @@ impl<'a> Records<'a> {
     /// Creates an iterator over `count` uncompressed records.
     pub const fn new(section: &'a [u8], count: i32) -> Self {
         Self { rest: section, index: 0, count, over: false }
+    }
+
+    /// Like [`Self::new`], for a caller that reads all records of a batch that the kernel or another thread has written.
+    pub fn preloaded(section: &'a [u8], count: i32) -> Self {
+        preload_records(section, count);
+        Self::new(section, count)
     }
 
     /// Checks that all records are valid.
@@ -225,6 +241,18 @@ impl<'a> RecordView<'a> {
     /// Returns all bytes of the record, including its length field.
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
+    }
+
+    /// Returns the encoded key, value and headers, which are the same in every batch.
+    #[inline]
+    pub(crate) fn content(&self) -> &'a [u8] {
+        // `read` has checked the length, the attributes and the two deltas, so none of this can fail.
+        let mut rest = self.bytes;
+        varint(&mut rest);
+        rest.split_off_first();
+        varlong(&mut rest);
+        varint(&mut rest);
+        rest
     }
 
     /// Returns the timestamp relative to the batch's base timestamp, in milliseconds.

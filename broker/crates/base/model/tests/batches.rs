@@ -175,6 +175,24 @@ proptest! {
     }
 
     #[test]
+    fn a_copied_record_has_the_bytes_of_one_that_is_encoded_from_its_parts(input in input(), shift in 0..1_i64 << 40) {
+        let original = build(&input);
+        let plain = rewrite::plain_records(&original, LIMIT).unwrap();
+        let mut copied = BatchBuilder::new();
+        let mut encoded = BatchBuilder::new();
+        // Without the first record, the others get other deltas.
+        for record in Records::preloaded(&plain, original.header().records_count).skip(1) {
+            let record = record.unwrap();
+            let timestamp = Timestamp::new(shift >> (record.offset_delta() % 40));
+            let before = copied.len();
+            copied.append_copy(timestamp, &record).unwrap();
+            prop_assert!(copied.len() - before <= record.max_copy_len());
+            encoded.append(timestamp, record.key(), record.value(), record.headers().into()).unwrap();
+        }
+        prop_assert_eq!(copied.build().unwrap(), encoded.build().unwrap());
+    }
+
+    #[test]
     fn batches_of_the_oracle_are_read(input in input()) {
         let records = oracle_records(&input);
         let mut bytes = BytesMut::new();

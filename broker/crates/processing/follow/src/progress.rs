@@ -123,7 +123,7 @@ pub fn committed_time(metadata: &str) -> Option<i64> {
 pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
     let header = records.header();
     let section = records.records_section();
-    let deltas = Records::new(&section, header.records_count).map(|record| record.map(|it| it.timestamp_delta()));
+    let deltas = Records::preloaded(&section, header.records_count).map(|record| record.map(|it| it.timestamp_delta()));
     deltas.map(|delta| Ok(header.base_timestamp.plus_ms(delta?).get())).collect()
 }
 

@@ -175,7 +175,7 @@ impl Stamper {
         let topic = Arc::clone(&self.topic);
         let from = self.partition;
         let copies = if self.is_broadcast { output.partitions.unsigned_abs() } else { 1 };
-        for record in Records::new(&results.records_section(), header.records_count) {
+        for record in Records::preloaded(&results.records_section(), header.records_count) {
             let record = record?;
             let position = record.offset_delta();
             let result = NewRecord::of(header, &record);

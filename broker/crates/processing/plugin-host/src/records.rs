@@ -5,6 +5,7 @@
 
 use crate::varint::Cursor;
 use bytes::Bytes;
+use millrace_model::record::preload_records;
 use std::ops::Range;
 use thiserror::Error;
 
@@ -85,6 +86,7 @@ impl Records {
         self.words.resize(wanted, [0; WORDS]);
         self.layouts.resize(wanted, RecordLayout::default());
         let bytes = &data[..];
+        preload_records(bytes, count);
         let mut at = 0;
         for (index, (words, layout)) in self.words.iter_mut().zip(&mut self.layouts).enumerate() {
             let next = record(bytes, at, base_timestamp, words, layout);

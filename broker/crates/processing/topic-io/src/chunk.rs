@@ -96,6 +96,8 @@ pub fn merge(
     most: usize,
 ) -> Result<Chunk, TopicError> {
     let (mut records, mut offsets) = (BatchBuilder::new(), Vec::new());
+    let in_range = usize::try_from(range.end.since(range.start)).unwrap_or(0);
+    records.reserve(expected_bytes(&batches, most.min(in_range)));
     let (mut codec, mut next, mut last_epoch, mut unreadable) = (Compression::None, range.start, None, None);
     for batch in batches {
         let header = batch.header();
@@ -121,6 +123,16 @@ pub fn merge(
     Ok(Chunk { records, offsets, codec, next, last_epoch, unreadable })
 }
 
+/// Estimates the size of a chunk with at most `most` records of some batches, so that it need not be moved as it grows.
+fn expected_bytes(batches: &[Batch], most: usize) -> usize {
+    // The deltas of a record are larger in a chunk than in its batch.
+    const GROWTH: usize = 4;
+    let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
+    let count: usize = batches.iter().map(|batch| batch.header().records_count.unsigned_abs() as usize).sum();
+    let of_record = bytes / count.max(1) + GROWTH;
+    (of_record * count.min(most).min(MOST_RECORDS)).min(2 * ENOUGH)
+}
+
 /// Appends the records of a batch with offsets in `range` until there are `most`. Returns the offset of the first one that is left.
 fn append(
     records: &mut BatchBuilder,
@@ -132,7 +144,7 @@ fn append(
     let header = batch.header();
     let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT)?;
     let mut possible = header.base_offset..header.next_offset();
-    for record in Records::new(&plain, header.records_count) {
+    for record in Records::preloaded(&plain, header.records_count) {
         let record = record?;
         let offset = header.base_offset.plus(record.offset_delta().into());
         if !possible.contains(&offset) {
@@ -145,7 +157,7 @@ fn append(
         if offsets.len() >= most {
             return Ok(Some(offset));
         }
-        records.append(timestamp(header, &record), record.key(), record.value(), record.headers().into())?;
+        records.append_copy(timestamp(header, &record), &record)?;
         offsets.push(offset);
     }
     Ok(None)

@@ -78,11 +78,15 @@ pub fn distribute(
     let header = records.header();
     let mut routes = routes.chunk_by(|one, next| one.record == next.record);
     let mut batches = Batches::new(codec);
-    for record in Records::new(&records.records_section(), header.records_count) {
+    for record in Records::preloaded(&records.records_section(), header.records_count) {
         let record = record?;
+        let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
         for route in routes.next().unwrap_or(&ONLY_OUTPUT) {
             let output = outputs.get(route.output).ok_or(TopicError::NoOutput)?;
-            batches.append(output, (source, route.partition), NewRecord::of(header, &record), record.offset_delta())?;
+            let at = output.partition_of(record.key(), source, route.partition);
+            let batch = batches.with_room(output, at, record.max_copy_len())?;
+            batch.records.append_copy(timestamp, &record)?;
+            batch.sources.push(record.offset_delta());
         }
     }
     batches.close()
@@ -129,11 +133,16 @@ impl Batches {
         position: i32,
     ) -> Result<(), TopicError> {
         let at = output.partition_of(record.key, from, choice);
+        self.with_room(output, at, record.bytes())?.append(record, position)
+    }
+
+    /// Returns the open batch of a partition. It is a new one if the last one has no room for so many bytes.
+    fn with_room(&mut self, output: &Output, at: TopicPartition, bytes: usize) -> Result<&mut OpenBatch, TopicError> {
         let batch = self.open.entry(at).or_insert_with(|| OpenBatch::new(self.codec));
-        if batch.records.len() + record.bytes() > output.batch_bytes() && !batch.sources.is_empty() {
+        if batch.records.len() + bytes > output.batch_bytes() && !batch.sources.is_empty() {
             self.closed.push(std::mem::replace(batch, OpenBatch::new(self.codec)).close(at)?);
         }
-        batch.append(record, position)
+        Ok(batch)
     }
 
     /// Returns the batches. Those for the same partition are in order.

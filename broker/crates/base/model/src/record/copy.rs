@@ -37,6 +37,13 @@ impl<'a> NewRecord<'a> {
     }
 }
 
+impl RecordView<'_> {
+    /// Returns the most bytes that a copy of it takes in a batch.
+    pub const fn max_copy_len(&self) -> usize {
+        RECORD_OVERHEAD + self.bytes().len()
+    }
+}
+
 /// A record that owns its bytes.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the fields need no explanation")]

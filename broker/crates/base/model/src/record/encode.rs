@@ -1,6 +1,6 @@
 //! Encodes records.
 
-use super::{Headers, RecordError, header, varint_len, varlong_len, write_varint, write_varlong};
+use super::{Headers, RecordError, RecordView, header, varint_len, varlong_len, write_varint, write_varlong};
 
 /// The headers of a record to encode.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +89,25 @@ pub fn record(out: &mut Vec<u8>, parts: &RecordParts<'_>) -> Result<(), RecordEr
         }
         HeaderSource::Pairs(pairs) => header_pairs(out, pairs),
     }
+    Ok(())
+}
+
+/// Appends a record with other deltas to `out`. Appends nothing if it fails.
+#[inline]
+pub(crate) fn copy(
+    out: &mut Vec<u8>,
+    record: &RecordView<'_>,
+    offset_delta: i32,
+    timestamp_delta: i64,
+) -> Result<(), RecordError> {
+    let content = record.content();
+    let body = 1 + varlong_len(timestamp_delta) + varint_len(offset_delta) + content.len();
+    let length = i32::try_from(body).map_err(|_| RecordError::TooLarge { bytes: body })?;
+    write_varint(out, length);
+    out.push(0);
+    write_varlong(out, timestamp_delta);
+    write_varint(out, offset_delta);
+    out.extend_from_slice(content);
     Ok(())
 }
 

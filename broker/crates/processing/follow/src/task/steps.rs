@@ -13,7 +13,7 @@ use crate::stamp::Cause;
 use crate::timekeeper::Timekeeper;
 use millrace_metrics::RecordBalance;
 use millrace_model::builder::BatchBuilder;
-use millrace_model::record::{NewRecord, Records};
+use millrace_model::record::Records;
 use millrace_model::{Batch, Compression, Offset};
 use millrace_partition::RecordOffsets;
 use millrace_plugins::{Processed, RecordOrigin, RecordOrigins, Stores};
@@ -45,10 +45,10 @@ impl Passage {
         let header = batch.header();
         let mut records = BatchBuilder::new();
         let mut sources = Vec::new();
-        for record in Records::new(&batch.records_section(), header.records_count) {
+        for record in Records::preloaded(&batch.records_section(), header.records_count) {
             let record = record?;
             if let Some(source) = usize::try_from(record.offset_delta()).ok().filter(|source| *source >= first) {
-                NewRecord::of(header, &record).append_to(&mut records)?;
+                records.append_copy(header.base_timestamp.plus_ms(record.timestamp_delta()), &record)?;
                 sources.push(source);
             }
         }
