@@ -6,6 +6,8 @@
 //! In a large state, each look at an entry misses the processor's cache. So a search compares the *heads* of the keys, which lie
 //! together: their first four bytes after those that all keys of the node share.
 
+use super::sealed::HALF_PAGE;
+use millrace_model::preload;
 use std::ops::Range;
 
 /// The bytes by which a node grows beyond its need. Doubling would waste half of the cache.
@@ -142,6 +144,13 @@ impl Node {
         let equal = later.get(..later.partition_point(|mark| mark.head == head)).unwrap_or_default();
         let found = equal.binary_search_by(|mark| entry_at(&self.bytes, *mark).unwrap_or_default().0.cmp(key));
         found.map(|position| first + smaller + position).map_err(|position| first + smaller + position)
+    }
+
+    /// Like [`Self::search`], for a node that is probably not in the processor's cache. Its bytes are loaded at once, and not
+    /// one after the other by each comparison and by the change that may follow.
+    pub fn search_leaf(&self, key: &[u8]) -> Result<usize, usize> {
+        preload(self.bytes.get(..HALF_PAGE).unwrap_or(&self.bytes));
+        self.search(key, 0)
     }
 
     fn start(&self, position: usize) -> usize {

@@ -57,7 +57,7 @@ impl Tree {
             (_, id) = find_child(cache, id, key)?;
         }
         let leaf = cache.get(id, LEAF)?;
-        Ok(leaf.search(key, 0).ok().and_then(|position| Some(leaf.entry(position)?.1)))
+        Ok(leaf.search_leaf(key).ok().and_then(|position| Some(leaf.entry(position)?.1)))
     }
 
     /// Sets or removes the value of a key. `former` gets the value that it has had.
@@ -95,7 +95,7 @@ fn set_below(
 ) -> io::Result<Outcome> {
     if height == 0 {
         let leaf = cache.get(id, LEAF)?;
-        let positions = match leaf.search(key, 0) {
+        let positions = match leaf.search_leaf(key) {
             Ok(position) => position..position + 1,
             Err(_) if value.is_none() => return Ok(Outcome::Kept),
             Err(position) => position..position,
@@ -155,7 +155,7 @@ fn scan_below(
 ) -> io::Result<bool> {
     if height == 0 {
         let leaf = cache.get(id, LEAF)?;
-        let first = leaf.search(start, 0).unwrap_or_else(|next| next);
+        let first = leaf.search_leaf(start).unwrap_or_else(|next| next);
         return Ok((first..).map_while(|position| leaf.entry(position)).all(|(key, value)| visit(key, value)));
     }
     let mut position = child_position(cache.get(id, BRANCH)?, start);
