@@ -12,7 +12,7 @@
 //! The offsets and sequence numbers of records and batches never change.
 
 use super::KeptTombstones;
-use super::map::OffsetMap;
+use super::map::{KeyHash, OffsetMap};
 use super::markers::Markers;
 use super::transactions::{Marker, Transactions};
 use crate::transactions::AbortedTransaction;
@@ -114,9 +114,11 @@ impl Filter<'_> {
 
         let mut stay = Vec::with_capacity(usize::try_from(header.records_count).unwrap_or(0).min(section.len()));
         let mut tombstones = false;
-        for record in Records::new(section, header.records_count) {
+        let records = Records::new(section, header.records_count);
+        let hashes = self.map.hash_keys(records.clone());
+        for (record, key) in records.zip(hashes) {
             let record = record?;
-            let stays = !all_go && (control || self.stays(header, &record, is_over));
+            let stays = !all_go && (control || self.stays(header, &record, key, is_over));
             tombstones |= stays && record.value().is_none();
             if !stays && !all_go {
                 self.removed_end = Some(header.base_offset.plus(record.offset_delta().into()).next());
@@ -144,12 +146,14 @@ impl Filter<'_> {
         Ok((kept, entry))
     }
 
-    fn stays(&mut self, header: &BatchHeader, record: &RecordView<'_>, is_over: bool) -> bool {
+    fn stays(&mut self, header: &BatchHeader, record: &RecordView<'_>, key: KeyHash, is_over: bool) -> bool {
         let offset = header.base_offset.plus(record.offset_delta().into());
         if offset > self.map.latest() {
             return true;
         }
-        let Some(key) = record.key() else { return false };
+        if record.key().is_none() {
+            return false;
+        }
         let outdated = self.kept_tombstones.and_then(|kept| kept.outdated_rows.get(&offset));
         let times = [header.base_timestamp.plus_ms(record.timestamp_delta()), header.max_timestamp];
         if outdated.is_some_and(|time| times.contains(time)) {

@@ -10,12 +10,14 @@
 //! Invariant: at least one slot is free, so that every search ends.
 
 use millrace_model::Offset;
+use millrace_model::record::Records;
 use sha2::{Digest, Sha256};
 
 /// The size of a slot in bytes.
 const SLOT: u64 = 24;
 
-type Hash = [u64; 2];
+/// What the map knows of a key.
+pub(super) type KeyHash = [u64; 2];
 
 /// The offset map. Its size is fixed when it is created.
 pub(super) struct OffsetMap {
@@ -51,12 +53,21 @@ impl OffsetMap {
         Self { slots: vec![[0; 3]; slots], len: 0, limit: limit.clamp(1, slots - 1), latest: start.plus(-1) }
     }
 
-    /// Sets the last offset of `key`. `offset` must be larger than all before. Returns false if the map is full.
-    pub(super) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
+    /// Returns the hash of the key for each item of `records`, and loads their slots into the processor's cache. The slots
+    /// are scattered, so a search between two hashes would wait for the memory each time.
+    pub(super) fn hash_keys(&self, records: Records<'_>) -> Vec<KeyHash> {
+        let keys = records.map(|record| record.ok().and_then(|record| record.key()));
+        let hashes: Vec<_> = keys.map(|key| hash(key.unwrap_or_default())).collect();
+        let slots = hashes.iter().filter_map(|[high, _]| self.slots.get(self.first_slot(*high)));
+        std::hint::black_box(slots.fold(0, |sum, [high, _, offset]| sum ^ high ^ offset));
+        hashes
+    }
+
+    /// Sets the last offset of a key. `offset` must be larger than all before. Returns false if the map is full.
+    pub(super) fn put(&mut self, [high, low]: KeyHash, offset: Offset) -> bool {
         if self.len >= self.limit {
             return false;
         }
-        let [high, low] = hash(key);
         let (at, known) = self.find([high, low]);
         if let Some(slot) = self.slots.get_mut(at) {
             *slot = [high, low, stored(offset)];
@@ -82,17 +93,21 @@ impl OffsetMap {
     }
 
     /// Returns true if the map has a larger offset for `key`.
-    pub(super) fn supersedes(&self, key: &[u8], offset: Offset) -> bool {
-        let (at, known) = self.find(hash(key));
+    pub(super) fn supersedes(&self, key: KeyHash, offset: Offset) -> bool {
+        let (at, known) = self.find(key);
         known && self.slots.get(at).is_some_and(|slot| slot[2] > stored(offset))
     }
 
-    /// Returns the index of the hash's slot and true, or the index of the free slot for it and false.
-    fn find(&self, [high, low]: Hash) -> (usize, bool) {
-        let count = self.slots.len();
+    /// Returns the index at which the search for a hash begins.
+    fn first_slot(&self, high: u64) -> usize {
         // Scales the hash to the number of slots.
-        let wide = u128::from(high) * count as u128;
-        let mut at = usize::try_from(wide >> 64).unwrap_or(0);
+        let wide = u128::from(high) * self.slots.len() as u128;
+        usize::try_from(wide >> 64).unwrap_or(0)
+    }
+
+    /// Returns the index of the hash's slot and true, or the index of the free slot for it and false.
+    fn find(&self, [high, low]: KeyHash) -> (usize, bool) {
+        let mut at = self.first_slot(high);
         loop {
             match self.slots.get(at) {
                 Some([_, _, 0]) => return (at, false),
@@ -108,7 +123,7 @@ fn stored(offset: Offset) -> u64 {
     u64::try_from(offset.get()).unwrap_or(0).saturating_add(1)
 }
 
-fn hash(key: &[u8]) -> Hash {
+fn hash(key: &[u8]) -> KeyHash {
     let digest = Sha256::digest(key);
     let word = |from: usize| {
         let bytes = digest.get(from..from + 8).and_then(|bytes| bytes.first_chunk()).copied();
@@ -126,27 +141,27 @@ mod tests {
         let mut map = OffsetMap::new(24 * 100, 0.9, u64::MAX / 2, Offset::new(7));
         assert_eq!(map.latest(), Offset::new(6));
         let mut taken = 0_i64;
-        while map.put(&taken.to_be_bytes(), Offset::new(7 + taken)) {
+        while map.put(hash(&taken.to_be_bytes()), Offset::new(7 + taken)) {
             taken += 1;
         }
         assert_eq!((taken, map.len()), (90, 90));
         assert_eq!(map.latest(), Offset::new(96));
         for key in 0..taken {
             let offset = 7 + key;
-            assert!(map.supersedes(&key.to_be_bytes(), Offset::new(offset - 1)));
-            assert!(!map.supersedes(&key.to_be_bytes(), Offset::new(offset)));
+            assert!(map.supersedes(hash(&key.to_be_bytes()), Offset::new(offset - 1)));
+            assert!(!map.supersedes(hash(&key.to_be_bytes()), Offset::new(offset)));
         }
-        assert!(!map.supersedes(b"another", Offset::ZERO));
+        assert!(!map.supersedes(hash(b"another"), Offset::ZERO));
     }
 
     #[test]
     fn a_key_that_is_written_again_uses_the_same_slot() {
         let mut map = OffsetMap::new(1 << 20, 0.9, 10, Offset::ZERO);
         for offset in 0..1000 {
-            assert!(map.put(b"the key", Offset::new(offset)));
+            assert!(map.put(hash(b"the key"), Offset::new(offset)));
         }
         assert_eq!(map.len(), 1);
-        assert!(map.supersedes(b"the key", Offset::new(998)));
+        assert!(map.supersedes(hash(b"the key"), Offset::new(998)));
         assert!(map.slots.len() < 100, "the size follows from the number of dirty records");
     }
 }

@@ -235,12 +235,10 @@ impl Round {
                 transactions.marker(&header, marker);
                 self.markers.note_dirty(&header, marker);
             }
-            for record in records.filter(|_| !control) {
+            let hashes = self.map.hash_keys(Records::new(section, header.records_count));
+            for (record, key) in records.zip(hashes).filter(|_| !control) {
                 let offset = header.base_offset.plus(record.offset_delta().into());
-                if let Some(key) = record.key()
-                    && offset >= self.first_dirty
-                    && !self.map.put(key, offset)
-                {
+                if record.key().is_some() && offset >= self.first_dirty && !self.map.put(key, offset) {
                     return Ok(Indexed::Full);
                 }
             }
