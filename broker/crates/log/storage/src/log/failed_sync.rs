@@ -23,7 +23,7 @@ const CHUNK: usize = 1 << 20;
 
 impl Shared {
     /// Makes the log reject writes and flushes, and leaves the marker.
-    pub(super) fn fail_after_sync(&self) {
+    pub(crate) fn fail_after_sync(&self) {
         self.failed.store(true, Ordering::Release);
         let path = self.dir.path().join(MARKER);
         if let Err(error) = self.dir.disk.open(&path, Open::Create)
