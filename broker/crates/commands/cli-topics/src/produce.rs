@@ -9,7 +9,7 @@ use millrace_cli_base::client::KafkaConnection;
 use millrace_cli_base::error::{CliError, INVALID_INPUT};
 use millrace_cli_base::kafka::Kafka;
 use millrace_cli_base::output::{Output, counted, counted_are};
-use millrace_client::{ClientError, ErrorResponse};
+use millrace_client::ClientError;
 use millrace_config::{FileLocation, Problem, units};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
@@ -27,8 +27,6 @@ use std::time::Duration;
 const BATCH_BYTES: usize = 256 << 10;
 /// The most bytes of a line, unless the topic accepts larger batches. A line above `max.message.bytes` can still fit when it is compressed.
 const LONGEST_LINE: usize = 64 << 20;
-/// The start of the list of reasons in Kafka's message for a batch with invalid records.
-const RAW_REASONS: &str = ", and only showing the first three errors";
 
 /// `millrace produce`
 #[derive(Clone, Debug, Args)]
@@ -299,7 +297,7 @@ impl<'a> Producer<'a> {
             let size = batch.bytes().len();
             if size <= self.limit {
                 let produced = self.kafka.produce(&self.options.topic, partition, &batch).await;
-                produced.map_err(|error| refused(error, records, self.sent, self.options.connection.http.json))?;
+                produced.map_err(|error| refused(error, records, self.sent))?;
                 self.sent += records.len();
             } else if let [record] = records {
                 return Err(self.too_large(record, size));
@@ -371,7 +369,7 @@ pub fn batch<'a>(
 }
 
 /// Returns the error for a refused batch, with a problem for each invalid record and its line.
-fn refused(mut error: ClientError, records: &[&NewRecord], sent: usize, json: bool) -> CliError {
+fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError {
     let is_unknown = |code| matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend);
     let faulty = match error.response() {
         Some(response) if !response.code().is_some_and(is_unknown) => &response.records,
@@ -398,26 +396,8 @@ fn refused(mut error: ClientError, records: &[&NewRecord], sent: usize, json: bo
     if error.response().is_some_and(|it| it.code() == Some(ErrorCode::InvalidTopicException) && it.message.is_none()) {
         next.push_str("; clients cannot write to internal topics, so choose another topic");
     }
-    if !json && let ClientError::Refused { response, .. } = &mut error {
-        remove_listed_reasons(response);
-    }
     let error = CliError::from(error);
     CliError { problems, next: error.next.or(Some(next)), ..error }
-}
-
-/// Takes the reasons that a response lists for its records out of its message. Brokers repeat them there, because most
-/// clients show only the message, and Kafka's protocol has no shorter one.
-fn remove_listed_reasons(response: &mut ErrorResponse) {
-    let Some(message) = &mut response.message else { return };
-    let Some((index, reason)) = response.records.first() else { return };
-    if let Some(at) = message.find(RAW_REASONS) {
-        message.truncate(at);
-    }
-    // Plugins and the validation of schemas quote only their first reason.
-    let Some(reason) = reason else { return };
-    for quote in [format!("; record {index}: {reason}"), format!(" ({reason})")] {
-        *message = message.replacen(&quote, "", 1);
-    }
 }
 
 fn stored(count: usize) -> String {
@@ -436,28 +416,16 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_of_an_invalid_record_is_printed_once_and_json_keeps_the_message_of_the_broker() {
-        let head = "One or more records have been rejected due to 1 record errors in total";
-        let message = format!("{head}{RAW_REASONS} at most: [RecordError(batchIndex=0, message='no key')]");
-        let error = |message: &str, json| {
-            let response = ErrorResponse {
-                error_code: ErrorCode::InvalidRecord.code(),
-                message: Some(message.to_owned()),
-                records: vec![(0, Some("no key".to_owned()))],
-            };
-            refused(ClientError::Refused { request: "Produce", response }, &[], 0, json)
+    fn a_refusal_has_the_whole_message_of_the_broker_and_the_line_of_each_record() {
+        let message = "check refuses record 0 (no key), and the dead letters are not stored: too large";
+        let response = millrace_client::ErrorResponse {
+            error_code: ErrorCode::InvalidRecord.code(),
+            message: Some(message.to_owned()),
+            records: vec![(0, Some("no key".to_owned()))],
         };
-        assert_eq!(error(&message, false).error, format!("INVALID_RECORD: {head}"));
-        let of_plugin = error("check refuses 1 of 1 records; record 0: no key", false);
-        assert_eq!(of_plugin.error, "INVALID_RECORD: check refuses 1 of 1 records");
-        assert_eq!(of_plugin.problems, [FileLocation::file("record").problem("no key")]);
-        let of_letters =
-            error("check refuses record 0 (no key), and the dead letters are not stored: too large", false);
-        assert_eq!(
-            of_letters.error,
-            "INVALID_RECORD: check refuses record 0, and the dead letters are not stored: too large"
-        );
-        assert_eq!(error(&message, false).problems, [FileLocation::file("record").problem("no key")]);
-        assert_eq!(error(&message, true).error, format!("INVALID_RECORD: {message}"));
+        let record = NewRecord { line: 7, ..NewRecord::default() };
+        let error = refused(ClientError::Refused { request: "Produce", response }, &[&record], 0);
+        assert_eq!(error.error, format!("INVALID_RECORD: {message}"));
+        assert_eq!(error.problems, [record.place().problem("no key")]);
     }
 }
