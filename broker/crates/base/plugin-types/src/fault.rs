@@ -1,5 +1,6 @@
 //! The ways in which a call of a plugin fails.
 
+use millrace_model::{Message, own_words};
 use std::time::Duration;
 use thiserror::Error;
 
@@ -7,6 +8,7 @@ use thiserror::Error;
 pub const MOST_RESULTS: i32 = 1 << 20;
 
 /// The reason why a call failed.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Fault {
     /// The guest trapped: a panic, an unreachable instruction, an access out of bounds.
@@ -52,7 +54,7 @@ pub enum Fault {
     #[error("no instance of the plugin could be started: {0}")]
     NoPlace(String),
     /// The guest has used the clock, random numbers or HTTP without this grant. The operator must decide, so no fault policy applies.
-    #[error("the plugin needs {} in its topic file, and a node that allows it", keys_of_grant(.0))]
+    #[error("the plugin needs {} in its topic file, and a node that allows it", Message::own(keys_of_grant(.0)))]
     NotGranted(&'static str),
     /// A service that the plugin calls is down or overloaded. That says nothing about the record, so no fault policy applies.
     #[error("the plugin waits for a service: {0}")]

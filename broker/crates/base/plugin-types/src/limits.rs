@@ -1,5 +1,6 @@
 //! The options and limits of attachments and connectors.
 
+use millrace_model::own_words;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -25,6 +26,7 @@ impl Default for Limits {
 }
 
 /// The reason why limits are not valid.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LimitError {
     /// The memory limit is out of range.

@@ -5,7 +5,7 @@
 //! (`node/dirs/disks.rs`), and those of the other nodes are fetched while somebody needs them (`cluster/problems.rs`).
 
 use crate::{Code, Problem};
-use millrace_model::{NodeId, lock};
+use millrace_model::{Message, NodeId, lock, message};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -143,10 +143,9 @@ impl Disks {
 
     /// Adds the full disks of the cluster to the error of a write. They also cause timeouts, and the loss of leaders,
     /// replicas and coordinators, whose errors cannot say so. The caller leaves out the kinds of errors that can.
-    pub fn explain(&self, error: &dyn Display) -> String {
-        let error = error.to_string();
+    pub fn explain(&self, error: &dyn Display) -> Message {
         let nodes: Vec<_> = lock(&self.known).current().flat_map(|it| &it.full).take(3).copied().map(full).collect();
-        if nodes.is_empty() { error } else { format!("{error}; {}", nodes.join(", and ")) }
+        if nodes.is_empty() { Message::of(error) } else { message!("{error}; {}", Message::own(nodes.join(", and "))) }
     }
 }
 

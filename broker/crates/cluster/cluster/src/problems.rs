@@ -5,7 +5,7 @@ use super::messages::NodeRequest;
 use super::network::AskError;
 use futures::future::BoxFuture;
 use millrace_model::{
-    IntoOrdered as _, Message, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock, message,
+    IntoOrdered as _, Message, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock,
 };
 use millrace_problems::{Code, Disks, Problem};
 use std::ops::Range;
@@ -71,7 +71,7 @@ impl ClusterHandle {
             if self.quorum().is_some() && self.problems().disks().begin_asking() {
                 self.ask_for_disks().await;
             }
-            message!("{error}{}", Message::own(self.problems().disks().explain(&"")))
+            self.problems().disks().explain(&error)
         })
     }
 

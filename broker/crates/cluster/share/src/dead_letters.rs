@@ -281,7 +281,7 @@ async fn append(
             let cause = format!("the topic {} cannot be written: {error}", topic.name);
             // A leader that gives a reason names its disk if that is full.
             let has_reason = error.response().is_some_and(|response| response.message.is_some());
-            Err(passing(if has_reason { cause } else { cluster.disks().explain(&cause) }))
+            Err(passing(if has_reason { cause } else { cluster.disks().explain(&cause).to_string() }))
         }
     }
 }

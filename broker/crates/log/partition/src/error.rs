@@ -2,7 +2,7 @@
 
 use super::stage::RecordRejection;
 use millrace_model::codec::CodecError;
-use millrace_model::{BatchError, Offset, ProducerEpoch, ProducerId};
+use millrace_model::{BatchError, Message, Offset, ProducerEpoch, ProducerId};
 use millrace_storage::{ProducerError, StorageError};
 use thiserror::Error;
 
@@ -27,7 +27,7 @@ pub enum AppendError {
     #[error("{message}")]
     Outgrown {
         /// The plugin and the limit.
-        message: String,
+        message: Message,
     },
     /// The batch or some of its records were rejected.
     #[error("{message}")]
@@ -35,7 +35,7 @@ pub enum AppendError {
         /// The rejected records with their reasons.
         records: Vec<RecordRejection>,
         /// The reason for the whole batch.
-        message: String,
+        message: Message,
     },
     /// The header contradicts the records, or has a form that producers must not send.
     #[error("{message}")]
@@ -52,7 +52,7 @@ pub enum AppendError {
         /// The rejected records with their reasons.
         records: Vec<RecordRejection>,
         /// The reason for the whole batch.
-        message: String,
+        message: Message,
     },
     /// The producer's sequence or epoch is wrong.
     #[error(transparent)]
@@ -88,7 +88,7 @@ pub enum AppendError {
     #[error("{message}")]
     StageUnavailable {
         /// The cause.
-        message: String,
+        message: Message,
     },
     /// The disk failed or is full. Readers will never see any part of the batch.
     #[error(transparent)]

@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use millrace_access::Identity;
 use millrace_model::codec::CodecError;
-use millrace_model::{Batch, Offset, PartitionId, Timestamp, TopicId};
+use millrace_model::{Batch, Message, Offset, PartitionId, Timestamp, TopicId};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ pub struct RecordRejection {
     /// The index of the record in the batch as produced, from 0.
     pub index: i32,
     /// The reason, for the producer.
-    pub reason: String,
+    pub reason: Message,
 }
 
 /// The result of the produce stage for a batch.
@@ -88,7 +88,7 @@ pub enum StageOutcome {
         /// The rejected records. It is empty if the batch was rejected as a whole.
         records: Vec<RecordRejection>,
         /// The reason for the whole batch.
-        message: String,
+        message: Message,
     },
     /// Nothing is appended, because the records decompress to more bytes than the stage processes at once. The producer
     /// can send them in smaller batches.
@@ -96,13 +96,13 @@ pub enum StageOutcome {
     /// Nothing is appended, because the results of the records are too large together. The producer can send them in smaller batches.
     Outgrown {
         /// The plugin and the limit.
-        message: String,
+        message: Message,
     },
     /// Nothing is appended, because the stage cannot run on this node: a component is missing, or there is not enough
     /// memory. The producer gets a retriable error.
     Unavailable {
         /// The cause.
-        message: String,
+        message: Message,
     },
 }
 

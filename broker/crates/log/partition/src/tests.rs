@@ -88,10 +88,10 @@ impl BatchStage for Obedient {
         Box::pin(async move {
             match &value[..] {
                 b"refuse" => StageOutcome::Rejected {
-                    records: vec![RecordRejection { index: 0, reason: "as it asks".to_owned() }],
-                    message: "refused".to_owned(),
+                    records: vec![RecordRejection { index: 0, reason: "as it asks".into() }],
+                    message: "refused".into(),
                 },
-                b"unavailable" => StageOutcome::Unavailable { message: "as it asks".to_owned() },
+                b"unavailable" => StageOutcome::Unavailable { message: "as it asks".into() },
                 b"slow" => {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                     StageOutcome::Unchanged

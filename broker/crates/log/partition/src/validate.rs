@@ -8,7 +8,7 @@ use millrace_model::batch::LARGEST_BATCH;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::CodecError;
 use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules, TimestampType};
-use millrace_model::{Batch, Timestamp, rewrite};
+use millrace_model::{Batch, Message, Timestamp, rewrite};
 use millrace_storage::StorageError;
 use std::sync::atomic::Ordering;
 
@@ -145,7 +145,7 @@ fn refusal(invalid: Invalid, partition: &str) -> AppendError {
         Invalid::Codec(error) => AppendError::Undecodable(error),
         Invalid::Header { .. } | Invalid::Records(_) => AppendError::Malformed { message },
         Invalid::Faults { faults, .. } if about_time => {
-            let message = "One or more records have been rejected due to invalid timestamp".to_owned();
+            let message = "One or more records have been rejected due to invalid timestamp".into();
             AppendError::InvalidTimestamp { records: rejections(faults, partition), message }
         }
         Invalid::Faults { faults, total } => {
@@ -158,12 +158,12 @@ fn refusal(invalid: Invalid, partition: &str) -> AppendError {
                  first three errors at most: [{}]",
                 shown.join(", ")
             );
-            AppendError::Invalid { records, message }
+            AppendError::Invalid { records, message: Message::own(message) }
         }
     }
 }
 
-/// Kafka's messages, because clients show them.
+/// Kafka's messages, because clients show them. They name only the partition to which the client writes.
 fn rejections(faults: Vec<RecordFault>, partition: &str) -> Vec<RecordRejection> {
     let one = |RecordFault { index, why }| {
         let reason = match why {
@@ -178,7 +178,7 @@ fn rejections(faults: Vec<RecordFault>, partition: &str) -> Vec<RecordRejection>
                 why.to_string()
             }
         };
-        RecordRejection { index, reason }
+        RecordRejection { index, reason: Message::own(reason) }
     };
     faults.into_iter().map(one).collect()
 }

@@ -87,7 +87,7 @@ async fn consumers_share_a_run_and_a_new_generation_of_plugins_runs_again() {
 #[tokio::test]
 async fn a_batch_without_a_result_runs_again_a_second_after_a_consumer_has_found_that() {
     let time = Arc::<Time>::default();
-    let unavailable = StageOutcome::Unavailable { message: String::new() };
+    let unavailable = StageOutcome::Unavailable { message: "".into() };
     let (views, (view, pipeline)) = (Views::new(time.clone()), view(Some(unavailable)));
     let batch = batch(b"a");
     for (now, runs) in [(0, 1), (5_000_000_000, 1), (5_999_999_999, 1), (6_000_000_000, 2), (8_000_000_000, 2)] {
@@ -190,7 +190,7 @@ impl BatchStage for NamesItsCaller {
         self.runs.fetch_add(1, Ordering::Relaxed);
         let names = Vec::from_iter(context.caller.iter().flat_map(|it| it.principals())).join(" ");
         let outcome = match names.ends_with("halted") {
-            true => StageOutcome::Rejected { records: Vec::new(), message: String::new() },
+            true => StageOutcome::Rejected { records: Vec::new(), message: "".into() },
             false => StageOutcome::Replaced(batch(names.as_bytes())),
         };
         tokio::task::yield_now().map(|()| outcome).boxed()

@@ -398,7 +398,7 @@ impl SourceTask<'_> {
             let by_output = self.worker.io.produce(&mut self.producer, batches).await?.into_iter();
             let source = |index: i32| usize::try_from(index).unwrap_or_default();
             let mut by_output: Vec<_> = by_output
-                .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
+                .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason.to_string() })
                 .collect();
             written.results = written.results.saturating_sub(by_output.len());
             dead_letters.extend(self.tolerate(round, &mut by_output, &outputs).await?);

@@ -305,8 +305,11 @@ impl Transforms {
         let source =
             |at: i32| usize::try_from(at).ok().and_then(|at| rows.sources.get(at)).copied().unwrap_or_default();
         let dead_letters = processed.dead_letters.into_iter();
-        let refused =
-            dead_letters.map(|it| Refused { source: source(it.index), stage: TRANSFORMATION, reason: it.reason });
+        let refused = dead_letters.map(|it| Refused {
+            source: source(it.index),
+            stage: TRANSFORMATION,
+            reason: it.reason.to_string(),
+        });
         effects.refused.extend(refused);
         effects.rest = processed.deferred.and_then(|at| rows.sources.get(at).copied()).or(effects.rest);
         let by_settings = |balance: RecordBalance| match self.dead_letter_topic.is_some() {

@@ -15,7 +15,7 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, Compression, PartitionId, rewrite};
+use millrace_model::{Batch, Compression, Message, PartitionId, message, rewrite};
 use millrace_partition::{RecordRejection, StageContext};
 use millrace_shares::Pool;
 use millrace_topic_io::output::{not_accepted, refusal};
@@ -53,9 +53,9 @@ pub struct DeadLetters {
 #[derive(Clone, Debug)]
 pub enum DeadLetterError {
     /// The same dead letters would be refused again, for example because one is too large.
-    Refused(String),
+    Refused(Message),
     /// The dead-letter topic cannot be written now.
-    Unavailable(String),
+    Unavailable(Message),
 }
 
 /// Writes the dead letters of the produce stage, to the partition with the number of their source, modulo the number of
@@ -87,7 +87,7 @@ impl ProduceStageWriter {
         let (image, topic) = (io.cluster.image(), dead_letters.topic.clone());
         // `apply` refuses this, but two changes through different nodes do not see each other.
         if image.topic(&topic).is_some_and(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
-            return Err(DeadLetterError::Unavailable(format!("{topic} has plugins at the produce stage")));
+            return Err(DeadLetterError::Unavailable(message!("{topic} has plugins at the produce stage")));
         }
         let output = io.output(&image, &topic)?;
         let index = PartitionId::new(dead_letters.context.partition.get() % output.partitions.max(1));
@@ -95,13 +95,13 @@ impl ProduceStageWriter {
         let source = image.locate(&dead_letters.context.topic, dead_letters.context.partition);
         let (source, log) = source
             .and_then(|source| Some((source, io.partitions.get(source)?)))
-            .ok_or_else(|| DeadLetterError::Unavailable("this node no longer leads the partition".to_owned()))?;
+            .ok_or_else(|| DeadLetterError::Unavailable("this node no longer leads the partition".into()))?;
         let mark = BatchMark::new(source.topic, log.log_end(), dead_letters.batch.header());
         let owner = dead_letters.owner.clone();
         let batches = io.compute(move || in_batches(&dead_letters, mark, output.batch_bytes())).await?;
-        let batches = batches.map_err(|error| DeadLetterError::Refused(error.to_string()))?;
+        let batches = batches.map_err(|error| DeadLetterError::Refused(Message::own(error.to_string())))?;
         let paid = io.pay_for_added(owner.as_slice(), batches.iter().map(|batch| batch.bytes().len()).sum()).await;
-        paid.map_err(|error| DeadLetterError::Unavailable(error.to_string()))?;
+        paid.map_err(|error| DeadLetterError::Unavailable(Message::of(&error)))?;
         for batch in batches {
             match io.client.append(&partition, &batch, Acks::ALL).await {
                 Ok(_) => {}
@@ -127,7 +127,7 @@ async fn within_memory<T>(memory: &Pool, dead_letters: usize, write: impl Future
 
 impl From<TopicError> for DeadLetterError {
     fn from(error: TopicError) -> Self {
-        Self::Unavailable(error.to_string())
+        Self::Unavailable(Message::of(&error))
     }
 }
 

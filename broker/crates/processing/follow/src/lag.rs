@@ -265,7 +265,7 @@ impl LagWatch {
                 message!(
                     "{place}. The plugin has reported no error, so it is waiting for its state to load, for an \
                      output topic, for its table, for a coordinator, or for its own code to return{full_disks}",
-                    full_disks = Message::own(self.task.io.cluster.disks().explain(&""))
+                    full_disks = self.task.io.cluster.disks().explain(&"")
                 ),
                 message!(
                     "fix the other listed problems first; `millrace plugin logs {topic}` shows what {name} is doing"

@@ -217,7 +217,7 @@ impl OldRows {
             batches.close()
         };
         match self.io.produce(producer, self.io.compute(encode).await??).await?.pop() {
-            Some(refused) => Err(TopicError::Refused(refused.reason)),
+            Some(refused) => Err(TopicError::Refused(refused.reason.to_string())),
             None => Ok(producer.commit_records().await?),
         }
     }

@@ -144,8 +144,8 @@ impl Task {
     /// Returns the text of an error, with the full disks that can have caused it.
     pub fn explain(&self, error: &FollowError) -> String {
         match error {
-            FollowError::Topic(error) => self.io.explain(error),
-            FollowError::NotOpen | FollowError::NotSynced(_) => self.io.cluster.disks().explain(error),
+            FollowError::Topic(error) => self.io.explain(error).to_string(),
+            FollowError::NotOpen | FollowError::NotSynced(_) => self.io.cluster.disks().explain(error).to_string(),
             _ => error.to_string(),
         }
     }

@@ -1,6 +1,7 @@
 //! The errors of starting the runtime, loading a plugin and attaching it.
 
 use crate::limits::{COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY};
+use millrace_model::own_words;
 use millrace_plugin_types::{Fault, LimitError};
 use std::path::PathBuf;
 use thiserror::Error;
@@ -36,6 +37,7 @@ pub enum RuntimeError {
 }
 
 /// The limit that the compilation of a component exceeds.
+#[own_words]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CompileLimit {
     /// The memory of the compiler.
@@ -50,6 +52,7 @@ pub enum CompileLimit {
 }
 
 /// The reason why a component is not a plugin that this host supports.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LoadError {
     /// The component is too large.
@@ -130,6 +133,7 @@ pub enum LoadError {
 }
 
 /// The reason why a plugin cannot be attached.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AttachError {
     /// A limit is out of range.

@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, Shared, ready};
 use millrace_cluster::ClusterHandle;
 use millrace_config::builtin::Builtin;
 use millrace_metadata::{Image, MetadataVersion};
-use millrace_model::{BoxError, Clock, ContentHash, ProblemSubject, lock};
+use millrace_model::{BoxError, Clock, ContentHash, ProblemSubject, lock, own_words};
 use millrace_plugin_host::{CancelToken, GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_plugin_types::MAX_COMPONENT;
 use millrace_problems::{Problems, Repaired, quotes_full_disk};
@@ -32,6 +32,7 @@ pub(super) const KEPT_NS: u64 = 600_000_000_000;
 pub const CODECS_VERSION: MetadataVersion = MetadataVersion::V14;
 
 /// The reason why a component cannot be loaded or stored.
+#[own_words]
 #[derive(Clone, Debug, Error)]
 pub enum ComponentError {
     /// Neither this node nor another running one has the component.

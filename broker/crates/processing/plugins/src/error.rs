@@ -3,15 +3,16 @@
 use super::ComponentError;
 use millrace_cluster::{PluginError, PluginErrorKind};
 use millrace_metadata::PluginReference;
-use millrace_model::Message;
+use millrace_model::{Message, own_words};
 use millrace_plugin_host::AttachError;
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::Fault;
 use thiserror::Error;
 
 /// The error of an attachment that does not start.
+#[own_words]
 #[derive(Clone, Debug, Error)]
-#[error("{plugin}: {cause}")]
+#[error("{}: {cause}", Message::own(plugin.clone()))]
 pub struct AttachmentError {
     /// The plugin as `name@version`.
     pub plugin: String,
@@ -21,13 +22,14 @@ pub struct AttachmentError {
 }
 
 /// The reason why an attachment does not start.
+#[own_words]
 #[derive(Clone, Debug, Error)]
 pub enum AttachmentFault {
     /// An option of the attachment is not implemented.
     #[error("{0}")]
     Unsupported(String),
     /// The plugin would write only to the first of its outputs.
-    #[error("{0}; name one topic, or move `outputs` to a router after this plugin")]
+    #[error("{}; name one topic, or move `outputs` to a router after this plugin", Message::from(*.0))]
     Outputs(&'static str),
     /// A secret to which the config refers cannot be read on this node.
     #[error("{0}")]

@@ -6,8 +6,8 @@
 
 use crate::typed::{TypedError, Unfit};
 use bytes::Bytes;
-use millrace_model::IntoOrdered as _;
 use millrace_model::record::Records;
+use millrace_model::{IntoOrdered as _, Message};
 use millrace_partition::RecordRejection;
 use millrace_schema::Part;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ pub(crate) type Snapshot = (Bytes, i32);
 /// A record at fault.
 #[derive(Debug)]
 pub(super) struct KnownFault {
-    pub reason: String,
+    pub reason: Message,
     /// The first pass in which it counts.
     pass: usize,
 }
@@ -41,7 +41,7 @@ impl KnownFaults {
     }
 
     /// Makes a record a fault of the plugin at a position, from the present pass on.
-    pub fn set(&mut self, index: i32, position: usize, reason: String) {
+    pub fn set(&mut self, index: i32, position: usize, reason: Message) {
         self.all.insert((index, Some(position)), KnownFault { reason, pass: self.pass });
     }
 

@@ -24,7 +24,7 @@ use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, LogLimiter, lock, record, rewrite};
+use millrace_model::{Batch, LogLimiter, Message, lock, message, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
@@ -178,7 +178,7 @@ impl AttachmentState {
             Effect::DeadLettered => Ok(refused),
             Effect::Dropped | Effect::StoredUnchanged => Ok(Vec::new()),
             Effect::BatchRefused | Effect::Halted => {
-                Err(Halt { record: Some(first.index), reason: first.reason.clone(), is_of_full_disk: false })
+                Err(Halt { record: Some(first.index), reason: first.reason.to_string(), is_of_full_disk: false })
             }
         }
     }
@@ -223,7 +223,7 @@ impl AttachmentState {
                 partition = %context.partition,
                 plugin = &*self.plugin,
                 record = first.index,
-                reason = first.reason,
+                reason = &*first.reason,
                 effect = effect.name(),
                 records = count,
                 suppressed,
@@ -335,9 +335,10 @@ const fn falls_back(outcome: &Result<Processed, StageOutcome>) -> bool {
     matches!(outcome, Err(StageOutcome::Unavailable { .. }))
 }
 
-/// Returns the outcome of a malformed batch.
+/// Returns the outcome of a malformed batch. The reason must be about its bytes alone.
 fn malformed(reason: impl std::fmt::Display) -> StageOutcome {
-    StageOutcome::Rejected { records: Vec::new(), message: format!("the batch cannot be read: {reason}") }
+    let message = Message::own(format!("the batch cannot be read: {reason}"));
+    StageOutcome::Rejected { records: Vec::new(), message }
 }
 
 /// Returns the outcome of a batch whose records cannot be decompressed.
@@ -348,9 +349,14 @@ fn undecodable(error: CodecError) -> StageOutcome {
     }
 }
 
-/// Returns the outcome of a batch that plugins have changed, if the result cannot be encoded.
-fn unencodable(reason: impl std::fmt::Display) -> StageOutcome {
-    let message = format!("the records cannot be stored as the plugins have changed them: {reason}");
+/// Returns the outcome of a batch that plugins have changed, if the result breaks the format of batches.
+fn unencodable(error: impl std::fmt::Display) -> StageOutcome {
+    unstorable(&Message::own(error.to_string()))
+}
+
+/// Returns the outcome of a batch whose changed records cannot be stored.
+fn unstorable(reason: &Message) -> StageOutcome {
+    let message = message!("the records cannot be stored as the plugins have changed them: {reason}");
     StageOutcome::Rejected { records: Vec::new(), message }
 }
 
@@ -605,7 +611,7 @@ impl BatchRun<'_> {
         } else if self.mode == RunMode::Inline {
             // Any error makes the batch fall back to a guest thread, where the usual limit applies.
             InputRecords::whole(batch, codec, limit.min(inline::BYTES))
-                .map_err(|_| StageOutcome::Unavailable { message: String::new() })?
+                .map_err(|_| StageOutcome::Unavailable { message: Message::default() })?
         } else {
             InputRecords::whole(batch, codec, limit)?
         };

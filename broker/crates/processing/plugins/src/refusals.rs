@@ -81,7 +81,7 @@ pub(super) fn refusal_of(
         record: Some(record.index),
         offset: context.offsets.of(record.index).map(Offset::get),
         origin: None,
-        reason: record.reason.clone(),
+        reason: record.reason.to_string(),
         effect,
     }
 }

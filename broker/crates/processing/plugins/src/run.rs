@@ -19,6 +19,7 @@ use super::tally::Tally;
 use super::typed::with_hint;
 use millrace_metadata::{Stage, is_merged};
 use millrace_metrics::RecordBalance;
+use millrace_model::{Message, message};
 use millrace_partition::{RecordRejection, StageOutcome};
 use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::RunMode;
@@ -108,7 +109,7 @@ enum Stop {
     /// The first record is at fault under the policy `halt`.
     Halted,
     /// The batch gets a retriable error with this reason.
-    Unavailable(String),
+    Unavailable(Message),
     /// The results of a producer's batch are too large together.
     Outgrown(Fault),
 }
@@ -232,8 +233,8 @@ impl<'a> AttachmentRun<'a> {
     }
 
     /// Returns the reason if the record at a position is at fault without a call.
-    fn known_fault(&self, at: usize) -> Option<&'a str> {
-        self.faults.get(self.records.offset_delta(at)?, self.position).map(|fault| fault.reason.as_str())
+    fn known_fault(&self, at: usize) -> Option<&'a Message> {
+        self.faults.get(self.records.offset_delta(at)?, self.position).map(|fault| &fault.reason)
     }
 
     /// Returns how many of the next records, at most `limit`, precede one that is known to be at fault.
@@ -250,12 +251,12 @@ impl<'a> AttachmentRun<'a> {
             return self.defer();
         }
         self.refused += 1;
-        self.leave_out(self.known_fault(self.handled).unwrap_or_default());
+        self.leave_out(self.known_fault(self.handled).unwrap_or(&Message::default()));
     }
 
     /// Applies the fault policy to the next record.
-    fn leave_out(&mut self, reason: &str) {
-        self.refuse(self.handled, reason);
+    fn leave_out(&mut self, reason: &Message) {
+        self.refuse(self.handled, &|| reason.clone());
         match self.state.effect() {
             Effect::StoredUnchanged => self.records.keep(self.handled..self.handled + 1, &mut self.out),
             _ => self.out.changed = true,
@@ -294,7 +295,7 @@ impl<'a> AttachmentRun<'a> {
         let Err(error) = outcome else { return };
         if self.batch.mode == RunMode::Inline {
             // The batch falls back to a guest thread, where the records at fault are found.
-            self.stop = Some(Stop::Unavailable(String::new()));
+            self.stop = Some(Stop::Unavailable(Message::default()));
             return;
         }
         // A fault of the host is traced to a record only if an operator has to see where the attachment waits.
@@ -353,23 +354,23 @@ impl<'a> AttachmentRun<'a> {
         }
         self.state.metrics.fault(fault.kind());
         if self.is_of_host(&fault) {
-            return self.stop_unavailable(fault.to_string(), fault.needs_operator());
+            return self.stop_unavailable(Message::of(&fault), fault.needs_operator());
         }
         self.failed += 1;
         if let Some(Breaker { limit, .. }) = open_breaker {
-            let cause = format!(
-                "the plugin has failed on {limit} records in a row (limits.failures), so it lets no record pass"
+            let reason = message!(
+                "the plugin has failed on {limit} records in a row (limits.failures), so it lets no record pass: {fault}"
             );
-            return self.stop_unavailable(format!("{cause}: {fault}"), true);
+            return self.stop_unavailable(reason, true);
         }
         if let Some(breaker) = &self.state.breaker {
             breaker.failures.fetch_add(1, Ordering::Relaxed);
         }
-        self.leave_out(&fault.to_string());
+        self.leave_out(&Message::of(&fault));
     }
 
     /// Ends the run with a retriable error. If that does not pass by itself, operators are shown the record at which the attachment waits.
-    fn stop_unavailable(&mut self, reason: String, needs_operator: bool) {
+    fn stop_unavailable(&mut self, reason: Message, needs_operator: bool) {
         if needs_operator {
             let index = self.records.offset_delta(self.handled).unwrap_or_default();
             let record = RecordRejection { index, reason: reason.clone() };
@@ -459,7 +460,7 @@ impl<'a> AttachmentRun<'a> {
             self.note_late(range.start, record);
         }
         for rejection in answer.rejected() {
-            self.refuse(range.start + rejection.index as usize, &rejection.reason);
+            self.refuse(range.start + rejection.index as usize, &|| rejection.reason.clone().into());
         }
         self.handled = range.end;
         Ok(())
@@ -471,12 +472,12 @@ impl<'a> AttachmentRun<'a> {
         self.filtered -= u64::from(!has_results);
         let index = self.records.offset_delta(first + index).unwrap_or_default();
         let reason =
-            format!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
+            message!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
         self.late.push(RecordRejection { index, reason });
     }
 
     /// Keeps a refused record and the reason for the producer, for the dead-letter topic and for operators.
-    fn refuse(&mut self, position: usize, reason: &str) {
+    fn refuse(&mut self, position: usize, reason: &dyn Fn() -> Message) {
         if self.state.effect() == Effect::Halted {
             self.stop = Some(Stop::Halted);
         }
@@ -494,11 +495,15 @@ impl<'a> AttachmentRun<'a> {
         if !is_listed || is_repeat {
             return;
         }
-        let needs_hint = self.batch.is_undeclared && !self.state.is_for_author && !self.reads_frames();
-        let hinted = if needs_hint { with_hint(self.records.record(position), reason) } else { None };
-        let reason = if self.reason_bytes < REASON_BYTES { hinted.as_deref().unwrap_or(reason) } else { "" };
+        let reason = if self.reason_bytes >= REASON_BYTES {
+            Message::default()
+        } else if self.batch.is_undeclared && !self.state.is_for_author && !self.reads_frames() {
+            with_hint(self.records.record(position), reason())
+        } else {
+            reason()
+        };
         self.reason_bytes += reason.len();
-        self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
+        self.refusals.push(RecordRejection { index, reason });
     }
 
     /// Returns true if the plugin reads typed records as bytes on purpose. The transform of a connector has no traits.
@@ -556,16 +561,17 @@ impl<'a> AttachmentRun<'a> {
     }
 
     fn end(self) -> Result<RunResult, StageOutcome> {
-        let name = &self.attached.options().name;
+        let name = || Message::own(self.attached.options().name.to_string());
         let total = self.records.len();
         let deferred = match &self.stop {
             Some(Stop::Unavailable(reason)) => {
-                return Err(StageOutcome::Unavailable { message: format!("{name}: {reason}") });
+                return Err(StageOutcome::Unavailable { message: message!("{name}: {reason}", name = name()) });
             }
             Some(Stop::Outgrown(fault)) => {
-                let fitting = self.handled;
-                let message = format!(
-                    "{name}: {fault}; the results of only {fitting} of {total} records fit within that limit, so send smaller batches"
+                let message = message!(
+                    "{name}: {fault}; the results of only {fitting} of {total} records fit within that limit, so send smaller batches",
+                    name = name(),
+                    fitting = self.handled
                 );
                 return Err(StageOutcome::Outgrown { message });
             }
@@ -575,9 +581,13 @@ impl<'a> AttachmentRun<'a> {
         if self.is_rejected()
             && let Some(first) = self.refusals.first()
         {
-            let faulty = self.refused + self.failed;
-            let message =
-                format!("{name} refuses {faulty} of {total} records; record {}: {}", first.index, first.reason);
+            let message = message!(
+                "{name} refuses {faulty} of {total} records; record {index}: {reason}",
+                name = name(),
+                faulty = self.refused + self.failed,
+                index = first.index,
+                reason = first.reason
+            );
             return Err(StageOutcome::Rejected { records: self.refusals, message });
         }
         Ok(RunResult {

@@ -332,7 +332,7 @@ fn reason_of(outcome: StageOutcome) -> String {
         StageOutcome::TooLarge(error) => error.to_string(),
         StageOutcome::Rejected { message, .. }
         | StageOutcome::Outgrown { message }
-        | StageOutcome::Unavailable { message } => message,
+        | StageOutcome::Unavailable { message } => message.to_string(),
         StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => {
             "the plugins have no result".to_owned()
         }

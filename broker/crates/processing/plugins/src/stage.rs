@@ -19,7 +19,7 @@ use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
-use millrace_model::{Batch, BatchHeader, LogLimiter, Offset, PartitionId, lock, rewrite};
+use millrace_model::{Batch, BatchHeader, LogLimiter, Message, Offset, PartitionId, lock, message, rewrite};
 use millrace_partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::inline::Attempt;
 use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
@@ -223,7 +223,7 @@ impl TopicStage {
     /// # Errors
     /// Fails if the plugin must not advance.
     pub fn unreadable(&self, reason: &str, context: &StageContext) -> Result<bool, Halt> {
-        let refused = vec![RecordRejection { index: 0, reason: reason.to_owned() }];
+        let refused = vec![RecordRejection { index: 0, reason: reason.to_owned().into() }];
         let Some(state) = self.states.first() else { return Ok(false) };
         let dead_letters = state.refuse(&self.plugins, context, refused, false)?;
         Ok(!dead_letters.is_empty())
@@ -309,7 +309,7 @@ impl TopicStage {
         batch: Batch,
         context: StageContext,
     ) -> Result<Processed, StageOutcome> {
-        let pipeline = started.await.map_err(unavailable)?;
+        let pipeline = started.await.map_err(|error| unavailable(Message::of(&error)))?;
         if let Some(refreshed) = refreshed {
             refreshed.await.ok_or_else(|| unavailable(tables::NOT_LOADED))?;
         }
@@ -323,7 +323,7 @@ impl TopicStage {
         let Some(topics) = self.plugins.topics() else { return Ok(()) };
         let owners: Vec<_> =
             self.attachments.iter().filter_map(|attachment| attachment.owner.as_ref()).map(Into::into).collect();
-        topics.io.pay_for_added(&owners, added).await.map_err(unavailable)
+        topics.io.pay_for_added(&owners, added).await.map_err(|error| unavailable(Message::of(&error)))
     }
 
     /// Returns true if a quota may apply to the owner of one of its plugins.
@@ -363,9 +363,13 @@ impl TopicStage {
                 partly_kept: partly_kept.clone(),
                 topic,
             };
-            let failed = |reason| {
-                let RecordRejection { index, reason: cause } = &first;
-                format!("{plugin} refuses record {index} ({cause}), and the dead letters are not stored: {reason}")
+            let failed = |reason: Message| {
+                message!(
+                    "{plugin} refuses record {index} ({cause}), and the dead letters are not stored: {reason}",
+                    plugin = Message::own(plugin.to_string()),
+                    index = first.index,
+                    cause = first.reason
+                )
             };
             match topics.dead_letters.write(dead_letters).await {
                 Ok(()) => {}
@@ -373,7 +377,7 @@ impl TopicStage {
                 // The producer still has the records, as under the policy `reject`.
                 Err(DeadLetterError::Refused(reason)) => {
                     let message = failed(reason);
-                    self.keep_refusal(context, message.clone(), self.effect_on_batches());
+                    self.keep_refusal(context, message.to_string(), self.effect_on_batches());
                     return Err(StageOutcome::Rejected { records: refused.to_vec(), message });
                 }
             }
@@ -390,9 +394,9 @@ impl TopicStage {
         match outcome {
             StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => return,
             StageOutcome::Rejected { records, message } if records.is_empty() => {
-                self.keep_refusal(context, message.clone(), self.effect_on_batches());
+                self.keep_refusal(context, message.to_string(), self.effect_on_batches());
                 if let Some(suppressed) = self.unreadable.admit(now) {
-                    tracing::warn!(topic, %partition, reason = message, effect = effect(), suppressed, "a batch is malformed: plugins cannot read it");
+                    tracing::warn!(topic, %partition, reason = &**message, effect = effect(), suppressed, "a batch is malformed: plugins cannot read it");
                 }
             }
             StageOutcome::TooLarge(error) => {
@@ -406,16 +410,16 @@ impl TopicStage {
                 }
             }
             StageOutcome::Outgrown { message } => {
-                self.keep_refusal(context, message.clone(), Effect::BatchRefused);
+                self.keep_refusal(context, message.to_string(), Effect::BatchRefused);
                 if let Some(suppressed) = self.too_large.admit(now) {
-                    tracing::warn!(topic, %partition, reason = message, suppressed, "the results of a batch are too large");
+                    tracing::warn!(topic, %partition, reason = &**message, suppressed, "the results of a batch are too large");
                 }
             }
             StageOutcome::Rejected { .. } => {}
             StageOutcome::Unavailable { message } => {
                 if let Some(suppressed) = self.unavailable.admit(now) {
                     tracing::warn!(
-                        topic, %partition, reason = message, suppressed,
+                        topic, %partition, reason = &**message, suppressed,
                         "plugins cannot run; the client gets a retriable error",
                     );
                 }
@@ -428,7 +432,7 @@ impl TopicStage {
             StageOutcome::Unavailable { message } => problems.unavailable(message),
             StageOutcome::Outgrown { message } => problems.refused(context, message),
             StageOutcome::Rejected { message, .. } if is_refused => problems.refused(context, message),
-            StageOutcome::TooLarge(error) if is_refused => problems.refused(context, &error.to_string()),
+            StageOutcome::TooLarge(error) if is_refused => problems.refused(context, &Message::own(error.to_string())),
             _ => {}
         }
     }
@@ -521,8 +525,8 @@ fn detached() -> StageOutcome {
     unavailable("the plugins were detached")
 }
 
-fn unavailable(reason: impl fmt::Display) -> StageOutcome {
-    StageOutcome::Unavailable { message: reason.to_string() }
+fn unavailable(reason: impl Into<Message>) -> StageOutcome {
+    StageOutcome::Unavailable { message: reason.into() }
 }
 
 impl BatchStage for TopicStage {
@@ -553,7 +557,7 @@ impl BatchStage for TopicStage {
             if version.is_none()
                 && let Some(problems) = problems.upgrade()
             {
-                problems.unavailable(tables::NOT_LOADED);
+                problems.unavailable(&tables::NOT_LOADED.into());
             }
         };
         Some(self.refresh_tables(partition)?.inspect(report_unloaded).boxed())

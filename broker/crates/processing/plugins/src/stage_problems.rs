@@ -2,7 +2,7 @@
 
 use super::error::AttachmentError;
 use millrace_metadata::{PluginReference, Stage};
-use millrace_model::{ProblemSubject, message};
+use millrace_model::{Message, ProblemSubject, message};
 use millrace_partition::StageContext;
 use millrace_problems::{Code, Problems, Slot};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl StageProblems {
     }
 
     /// Notes a batch for which the plugins could not run.
-    pub fn unavailable(&self, reason: &str) {
+    pub fn unavailable(&self, reason: &Message) {
         self.batches.report_for(
             RETRIED_WITHIN,
             message!("the plugins of the topic cannot run, so clients get a retriable error: {reason}"),
@@ -80,7 +80,7 @@ impl StageProblems {
     }
 
     /// Notes a batch that the plugins have refused for good. A producer gets the reason, but the consumers of a view stand before that batch.
-    pub fn refused(&self, context: &StageContext, reason: &str) {
+    pub fn refused(&self, context: &StageContext, reason: &Message) {
         if self.is_view {
             let offset = context.offsets.of(0).map(|offset| message!(" at offset {offset}")).unwrap_or_default();
             self.batches.report_for(

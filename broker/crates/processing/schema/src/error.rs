@@ -1,5 +1,8 @@
 //! The errors of schemas and of values.
+//!
+//! They quote only the schema and the value, which know no topics. All their text therefore counts as own words.
 
+use millrace_model::Message;
 use std::fmt;
 use thiserror::Error;
 
@@ -21,10 +24,8 @@ impl SchemaError {
 
 impl fmt::Display for SchemaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some((line, column)) = self.place {
-            write!(f, "line {line}, column {column}: ")?;
-        }
-        f.write_str(&self.reason)
+        let place = self.place.map(|(line, column)| format!("line {line}, column {column}: ")).unwrap_or_default();
+        write!(f, "{}", Message::own(place + &self.reason))
     }
 }
 
@@ -92,10 +93,9 @@ impl ValueError {
 
 impl fmt::Display for ValueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.path() {
-            path if path.is_empty() => f.write_str(&self.0.reason),
-            path => write!(f, "field {path:.300}: {}", self.0.reason),
-        }
+        let path = self.path();
+        let place = if path.is_empty() { path } else { format!("field {path:.300}: ") };
+        write!(f, "{}", Message::own(place + &self.0.reason))
     }
 }
 

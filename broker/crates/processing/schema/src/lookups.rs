@@ -6,6 +6,7 @@
 use crate::{Cached, Catalog, CatalogError, Format, Part, Query, Registered, SchemaId, Type, TypeId, ValueError};
 use crate::{Earlier, FieldEnd, Kin, Relatives, Subject, json, wire};
 use json_scan::Json;
+use millrace_model::own_words;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use thiserror::Error;
 const MOST_ABSENT: usize = 256;
 
 /// The reason why a key or a value cannot be read or written.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ReadError {
     /// [`Lookups::fetch`] has to be awaited first.

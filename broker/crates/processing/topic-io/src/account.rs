@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_access::quotas::Limit;
 use millrace_client::{Admission, Meter};
-use millrace_model::{ProblemSubject, lock, message};
+use millrace_model::{ProblemSubject, lock, message, own_words};
 use millrace_problems::{Code, Slot, owner_subject};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -164,6 +164,7 @@ impl TopicIo {
 }
 
 /// The owner of a plugin at the produce stage has a debt that lasts this long. Producers may not know who that is.
+#[own_words]
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
     "what the topic's plugins add has exceeded the producer_byte_rate of their owner for {} seconds; try again, or \

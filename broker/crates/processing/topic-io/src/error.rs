@@ -6,13 +6,14 @@ use millrace_config::kafka_keys::KeyError;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::CodecError;
 use millrace_model::record::RecordError;
-use millrace_model::{BatchError, Offset, PartitionId};
+use millrace_model::{BatchError, Message, Offset, PartitionId, own_words};
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::Disks;
 use millrace_storage::{ReadError, StorageError};
 use thiserror::Error;
 
 /// The reason why a topic cannot be read, written or created.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum TopicError {
@@ -77,14 +78,14 @@ impl TopicError {
     }
 
     /// Returns the text of the error of a write, with the full disks that can have caused it.
-    pub(crate) fn explain(&self, disks: &Disks) -> String {
+    pub(crate) fn explain(&self, disks: &Disks) -> Message {
         // A leader that gives a reason names its disk if that is full.
         let has_reason = match self {
             Self::NotAccepted(_) => true,
             Self::Client(ClientError::Refused { request: "Produce", response }) => response.message.is_some(),
             _ => false,
         };
-        if has_reason { self.to_string() } else { disks.explain(self) }
+        if has_reason { Message::of(self) } else { disks.explain(self) }
     }
 
     /// Returns the failure of a connector whose write has this error.

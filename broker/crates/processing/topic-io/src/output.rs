@@ -13,7 +13,9 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::{NewRecord, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, IntoOrdered as _, PartitionId, TopicId, TopicPartition, partition_of_key, rewrite};
+use millrace_model::{
+    Batch, IntoOrdered as _, Message, PartitionId, TopicId, TopicPartition, message, partition_of_key, rewrite,
+};
 use millrace_partition::RecordRejection;
 use millrace_plugin_host::{Route, RoutePartition};
 use millrace_protocol::ErrorCode;
@@ -177,10 +179,13 @@ impl OpenBatch {
 }
 
 /// Returns why a topic refuses a batch for good, and the records at fault by their positions in it, if they are known.
-pub fn refusal(topic: &str, response: &ErrorResponse) -> (String, Vec<RecordRejection>) {
+pub fn refusal(topic: &str, response: &ErrorResponse) -> (Message, Vec<RecordRejection>) {
     let reason = |message: &Option<String>| match message {
-        Some(message) => format!("the topic {topic} refuses the record: {message}"),
-        None => format!("the topic {topic} refuses the record with {}", response.code().map_or("", ErrorCode::name)),
+        Some(message) => message!("the topic {topic} refuses the record: {message}"),
+        None => {
+            let code = Message::from(response.code().map_or("", ErrorCode::name));
+            message!("the topic {topic} refuses the record with {code}")
+        }
     };
     let records = response.records.iter().map(|(index, it)| RecordRejection { index: *index, reason: reason(it) });
     (reason(&response.message), records.collect())
@@ -196,7 +201,7 @@ pub fn not_accepted(error: ClientError) -> TopicError {
 
 impl TopicIo {
     /// Returns the text of the error of a write, with the full disks that can have caused it.
-    pub fn explain(&self, error: &TopicError) -> String {
+    pub fn explain(&self, error: &TopicError) -> Message {
         error.explain(self.cluster.disks())
     }
 
@@ -287,7 +292,7 @@ impl TopicIo {
     ) -> BoxFuture<'a, Result<(), TopicError>> {
         Box::pin(async move {
             match self.produce(producer, batches).await?.into_iter().next() {
-                Some(refused) => Err(TopicError::Refused(refused.reason)),
+                Some(refused) => Err(TopicError::Refused(refused.reason.to_string())),
                 None => Ok(producer.commit_with(group, offsets).await?),
             }
         })
@@ -299,7 +304,7 @@ impl OutputBatch {
     /// which records are refused, there are two smaller batches, of which at least one will be refused as well.
     fn without_refused(
         &self,
-        reason: String,
+        reason: Message,
         refused: Vec<RecordRejection>,
     ) -> Result<(Vec<RecordRejection>, Vec<Self>), TopicError> {
         let position = |index| usize::try_from(index).ok().filter(|at| *at < self.sources.len());
@@ -312,7 +317,8 @@ impl OutputBatch {
             reasons.insert(0, reason);
         }
         let others = (reasons.len() < self.sources.len()).then(|| self.select(|at| !reasons.contains_key(&at)));
-        let rejection = |(at, reason): (usize, String)| Some(RecordRejection { index: *self.sources.get(at)?, reason });
+        let rejection =
+            |(at, reason): (usize, Message)| Some(RecordRejection { index: *self.sources.get(at)?, reason });
         Ok((reasons.into_iter().filter_map(rejection).collect(), Vec::from_iter(others.transpose()?)))
     }
 
@@ -402,8 +408,8 @@ mod tests {
         let batches = distribute(&records, &[], PartitionId::new(0), Compression::Zstd, &[output(1, 1)]).unwrap();
         let [whole] = &batches[..] else { panic!("{batches:?}") };
         let refuse = |batch: &OutputBatch, records: &[i32]| {
-            let records = records.iter().map(|index| RecordRejection { index: *index, reason: "no key".to_owned() });
-            batch.without_refused("too large".to_owned(), records.collect()).unwrap()
+            let records = records.iter().map(|index| RecordRejection { index: *index, reason: "no key".into() });
+            batch.without_refused("too large".into(), records.collect()).unwrap()
         };
         let (refused, others) = refuse(whole, &[1, 3]);
         let positions = |refused: &[RecordRejection]| refused.iter().map(|record| record.index).collect::<Vec<_>>();

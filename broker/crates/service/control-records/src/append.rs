@@ -172,7 +172,7 @@ async fn append(
                 "the topic {topic} refuses a batch of {size} bytes with MESSAGE_TOO_LARGE; raise its max.message.bytes"
             );
             let is_alone = batch.header().records_count == 1;
-            let record = is_alone.then(|| RecordRejection { index: 0, reason: "the record is too large".to_owned() });
+            let record = is_alone.then(|| RecordRejection { index: 0, reason: "the record is too large".into() });
             IngestError::Refused(reason, record.into_iter().collect())
         }
         _ if response.is_of_records() => {

@@ -101,7 +101,7 @@ impl Dispatcher<'_> {
             self.pack(&target, delivery, &mut batches, &mut refused).await?;
         }
         let by_topics = self.io.produce(&mut self.producer, batches.close()?).await?.into_iter();
-        refused.extend(by_topics.filter_map(|it| Some((usize::try_from(it.index).ok()?, it.reason))));
+        refused.extend(by_topics.filter_map(|it| Some((usize::try_from(it.index).ok()?, it.reason.to_string()))));
 
         // An abort does not take back what a queue has got, so the queues come as late as possible.
         self.append_again(topic, partition, &dead_letters, &refused).await?;
@@ -238,7 +238,7 @@ impl Dispatcher<'_> {
             renewed.lend(|it| again.append(&output, (partition, RoutePartition::Same), it, 0))?;
         }
         let refused = self.io.produce(&mut self.producer, again.close()?).await?.into_iter().next();
-        refused.map_or(Ok(()), |refused| Err(RedriveError::DeadLetterRefused(refused.reason)))
+        refused.map_or(Ok(()), |refused| Err(RedriveError::DeadLetterRefused(refused.reason.to_string())))
     }
 
     /// Adds records to the batches for their recipient. Adds those that a transform refuses to `refused`.

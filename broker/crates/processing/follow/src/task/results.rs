@@ -68,7 +68,7 @@ impl Task {
         for RecordRejection { index, reason } in self.send_dead_letters(at, writer, work.codec, letters).await? {
             let dead_letter = usize::try_from(index).ok().and_then(|it| dead_letters.get(it));
             let record = dead_letter.and_then(|it| offset_at(offsets, it.index));
-            let error = FollowError::DeadLetterRefused { reason, record };
+            let error = FollowError::DeadLetterRefused { reason: reason.to_string(), record };
             // The topic does not have the result of an earlier step.
             let Some(dead_letter) = dead_letter.filter(|_| !passage.are_results) else { return Err(error) };
             self.send_reference(at, writer, &dead_letter.reason, error).await?;

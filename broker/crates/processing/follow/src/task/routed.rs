@@ -5,6 +5,7 @@ use crate::FollowError;
 use crate::chain::Step;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_metadata::{ApplyError, Attachment, Command, Image, NewTopic, topic_of_file};
+use millrace_model::message;
 use millrace_partition::RecordRejection;
 use millrace_topic_io::TopicError;
 use std::collections::BTreeMap;
@@ -48,7 +49,7 @@ impl Task {
             match objection {
                 None => outputs.push(name),
                 Some(reason) => {
-                    let reason = format!("its result cannot go to the topic {name}: {reason}");
+                    let reason = message!("its result cannot go to the topic {name}: {reason}");
                     refused.extend(records.into_iter().map(|index| RecordRejection { index, reason: reason.clone() }));
                 }
             }

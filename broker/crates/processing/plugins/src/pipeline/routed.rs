@@ -60,7 +60,7 @@ impl BatchRun<'_> {
                     }
                 },
                 Some(Err(error)) => {
-                    processed.unfit.push(RecordRejection { index, reason: error.to_string() });
+                    processed.unfit.push(RecordRejection { index, reason: error.to_string().into() });
                     None
                 }
             };

@@ -1,13 +1,13 @@
 //! The part of a pipeline that typed records need: validation, and the passes between decoding and encoding.
 
-use super::{BatchRun, Changed, PassResult, as_changed, count_of, malformed, replace, unencodable};
+use super::{BatchRun, Changed, PassResult, as_changed, count_of, malformed, replace, unencodable, unstorable};
 use crate::known_faults::KnownFaults;
 use crate::refusals::{KEPT, refusal_of};
 use crate::typed::{Decoded, Encoded, Session, Turn, TypedError, Typing, may_have_types, without_types};
 use bytes::Bytes;
 use millrace_metadata::Stage;
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::record;
+use millrace_model::{Message, message, record};
 use millrace_partition::{RecordRejection, StageOutcome};
 use millrace_plugin_host::{Applied, Records};
 use millrace_plugin_types::Effect;
@@ -19,9 +19,9 @@ const SPARE_PASSES: usize = 8;
 impl From<TypedError> for StageOutcome {
     fn from(error: TypedError) -> Self {
         match error {
-            TypedError::TooLarge(_) => Self::Outgrown { message: error.to_string() },
+            TypedError::TooLarge(_) => Self::Outgrown { message: Message::of(&error) },
             TypedError::Records(error) => malformed(error),
-            error => Self::Unavailable { message: error.to_string() },
+            error => Self::Unavailable { message: Message::of(&error) },
         }
     }
 }
@@ -31,12 +31,12 @@ impl BatchRun<'_> {
     pub(super) fn validate(&self, session: &mut Session, records: &Records, turn: Turn) -> Result<(), StageOutcome> {
         let refused = session.validate(records.data(), count_of(records), turn)?;
         let Some(first) = refused.first() else { return Ok(()) };
-        let message = format!(
-            "schema validation refuses {} of {} records; record {}: {}",
-            refused.len(),
-            records.len(),
-            first.index,
-            first.reason
+        let message = message!(
+            "schema validation refuses {faulty} of {total} records; record {index}: {reason}",
+            faulty = refused.len(),
+            total = records.len(),
+            index = first.index,
+            reason = first.reason
         );
         self.report("schema validation", &refused, Effect::BatchRefused);
         Err(StageOutcome::Rejected { records: refused, message })
@@ -64,7 +64,7 @@ impl BatchRun<'_> {
         }
         if self.pipeline.retracts && !decoded.keeps(session.typing(), &[Part::Key]) {
             let reason = "`retract` needs outputs whose keys have the format and the schemas of its topic's keys";
-            return Err(TypedError::Waiting(reason.to_owned()).into());
+            return Err(TypedError::Waiting(reason.into()).into());
         }
         if self.pipeline.attachments.is_empty() {
             self.report("schema", &decoded.unreadable, Effect::StoredUnchanged);
@@ -158,9 +158,8 @@ impl BatchRun<'_> {
 
     fn check_passes(&self, faults: &KnownFaults) -> Result<(), StageOutcome> {
         if faults.pass > 2 * self.pipeline.attachments.len() + SPARE_PASSES {
-            let message = "each rerun of the plugins on this batch has made more results that do not fit their schemas"
-                .to_owned();
-            return Err(StageOutcome::Unavailable { message });
+            let message = "each rerun of the plugins on this batch has made more results that do not fit their schemas";
+            return Err(StageOutcome::Unavailable { message: message.into() });
         }
         Ok(())
     }
@@ -177,7 +176,7 @@ impl BatchRun<'_> {
         passed.processed.unfit.extend(unfit.map(|it| RecordRejection { index: it.index, reason: it.reason }));
         // Only the follow stage has outputs that can refuse what no plugin has changed.
         if let Some(first) = passed.processed.unfit.first().filter(|_| self.pipeline.stage != Stage::Follow) {
-            return Err(unencodable(&first.reason));
+            return Err(unstorable(&first.reason));
         }
         if self.pipeline.is_shadow {
             let stored = Bytes::from(encoded.bytes).slice(HEADER_LEN..);

@@ -77,7 +77,14 @@ impl Sandbox {
         for ((plugin, RecordRejection { index, reason }), is_passed) in all {
             let is_fault = processed.diagnosis.failed.contains(&index);
             let exception = processed.diagnosis.exceptions.remove(&index);
-            output.refusals.push(Refusal { trace: trace_of(index), plugin, reason, is_passed, is_fault, exception });
+            output.refusals.push(Refusal {
+                trace: trace_of(index),
+                plugin,
+                reason: reason.to_string(),
+                is_passed,
+                is_fault,
+                exception,
+            });
         }
         Ok(output)
     }

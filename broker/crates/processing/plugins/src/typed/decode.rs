@@ -8,6 +8,7 @@ use json_scan::tags;
 use millrace_metadata::Stage;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordError, RecordView, Records};
+use millrace_model::{Message, message};
 use millrace_partition::RecordRejection;
 use millrace_schema::{
     Datum, FieldEnd, Format, Lookups, Part, ReadError, Selection, TagHeaders, TaggedFields, Unseen, ValueError, Writer,
@@ -263,10 +264,10 @@ impl Session {
                 }
                 Err(failure) => failure,
             };
-            let reason = format!("the {} cannot be decoded: {error}", part.name());
+            let reason = message!("the {part} cannot be decoded: {error}", part = Message::from(part.name()));
             if matches!(error, ReadError::UnknownId(_)) && is_stored && !typing.traits.has_dead_letters {
                 let waiting =
-                    || TypedError::Waiting(format!("{reason}; the record waits until that schema is imported"));
+                    || TypedError::Waiting(message!("{reason}; the record waits until that schema is imported"));
                 deferred = Some(Some(index).filter(|_| !origins.is_empty()).ok_or_else(waiting)?);
                 break;
             }

@@ -15,6 +15,7 @@ use millrace_metadata::Stage;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::record::{RecordView, Records};
+use millrace_model::{Message, message};
 use millrace_plugin_host::Route;
 use millrace_schema::{
     Conversion, Datum, FieldEnd, Lookups, Part, Query, ReadError, Registered, SchemaId, TaggedFields, TypeId, Unseen,
@@ -128,7 +129,7 @@ pub struct Unfit {
     /// The part that does not fit.
     pub part: Part,
     /// The field, the reason and the next step.
-    pub reason: String,
+    pub reason: Message,
 }
 
 /// The results of a batch as their targets store them.
@@ -160,7 +161,7 @@ enum Form {
 }
 
 enum Failure {
-    Unfit(Part, String),
+    Unfit(Part, Message),
     Batch(TypedError),
 }
 
@@ -254,7 +255,8 @@ impl Encoding<'_> {
             value: bytes(Part::Value),
             headers: pairs.as_deref().map_or(result.headers().into(), HeaderSource::Pairs),
         };
-        encode::record(&mut self.out.bytes, &parts).map_err(|error| Failure::Unfit(Part::Value, error.to_string()))
+        encode::record(&mut self.out.bytes, &parts)
+            .map_err(|error| Failure::Unfit(Part::Value, Message::own(error.to_string())))
     }
 
     #[inline]
@@ -338,20 +340,20 @@ fn latest(
     lookups: Option<&mut Lookups>,
 ) -> Result<Result<Writer, ReadError>, Failure> {
     let settings = target.part(part);
-    let name = part.name();
+    let name = Message::from(part.name());
     let topic = &target.name;
     let missing = match (&settings.subject, lookups) {
         (SubjectName::Fixed(subject), Some(lookups)) => {
             let found = (!typing.traits.is_aggregate).then(|| lookups.latest(subject, settings.message.as_deref()));
             match found {
                 Some(Err(ReadError::Pending)) => return Err(Failure::Batch(TypedError::Pending)),
-                None | Some(Err(ReadError::UnknownSubject(_))) => format!("register one under the subject {subject}"),
+                None | Some(Err(ReadError::UnknownSubject(_))) => message!("register one under the subject {subject}"),
                 Some(found) => return Ok(found),
             }
         }
-        _ => format!("name its subject with \"millrace.{name}.subject\" in the config of {topic}"),
+        _ => message!("name its subject with \"millrace.{name}.subject\" in the config of {topic}"),
     };
-    let reason = format!("the new {name} for {topic} has no schema; {missing}");
+    let reason = message!("the new {name} for {topic} has no schema; {missing}");
     Err(if typing.stage == Stage::Follow {
         Failure::Batch(TypedError::Waiting(reason))
     } else {
@@ -361,22 +363,20 @@ fn latest(
 
 #[cold]
 fn unfit(typing: &Typing, target: &TypedTopic, part: Part, error: &ReadError) -> Failure {
-    let name = part.name();
+    let name = Message::from(part.name());
     let topic = &target.name;
     let cause = match error {
-        ReadError::Mismatch { id, error } => format!("the schema {id}: {error}"),
-        error => format!("its schema: {error}"),
+        ReadError::Mismatch { id, error } => message!("the schema {id}: {error}"),
+        error => message!("its schema: {error}"),
     };
     let advice = match (typing.stage, target.is_typed(part)) {
-        (Stage::Produce, _) | (Stage::Follow, true) => String::new(),
-        (Stage::Fetch, _) => format!("; with \"millrace.{name}.format\" = \"json\", the view needs no schema"),
-        (Stage::Follow, false) => {
-            format!(
-                "; set \"millrace.{name}.format\" of {topic} to \"json\", or to \"registry\" for a schema of its own"
-            )
-        }
+        (Stage::Produce, _) | (Stage::Follow, true) => Message::default(),
+        (Stage::Fetch, _) => message!("; with \"millrace.{name}.format\" = \"json\", the view needs no schema"),
+        (Stage::Follow, false) => message!(
+            "; set \"millrace.{name}.format\" of {topic} to \"json\", or to \"registry\" for a schema of its own"
+        ),
     };
-    Failure::Unfit(part, format!("the new {name} does not fit {cause}{advice}"))
+    Failure::Unfit(part, message!("the new {name} does not fit {cause}{advice}"))
 }
 
 impl Session {

@@ -14,17 +14,18 @@ const SETTING: &str = "add \"millrace.value.format\" = \"registry\" to \
      [topic.config] of the topic that stores the records";
 
 /// Says what the value of the first of these records looks like, if it seems to name a schema. Other binary values rarely have so small an id.
-fn looks(records: &[u8]) -> Option<String> {
+fn looks(records: &[u8]) -> Option<Message> {
     let record: RecordView<'_> = Records::new(records, 1).next()?.ok()?;
     let (bytes, header) = super::part_of(&record, Part::Value)?;
     let (id, _) = wire::read_id(header.unwrap_or(bytes))?;
     (header.is_some() || matches!(id, SchemaId::Number(1..0x0100_0000)))
-        .then(|| format!("looks like Avro, Protobuf or JSON Schema in the format of a schema registry (schema {id})"))
+        .then(|| message!("looks like Avro, Protobuf or JSON Schema in the format of a schema registry (schema {id})"))
 }
 
-/// Returns the reason for which a plugin has refused a record, with the next step, if the value of the record seems to be typed.
-pub(crate) fn with_hint(record: &[u8], reason: &str) -> Option<String> {
-    looks(record).map(|looks| format!("{reason}; the value {looks}: {SETTING}"))
+/// Returns the reason for which a plugin has refused a record, with the next step if the value of the record seems to be typed.
+pub(crate) fn with_hint(record: &[u8], reason: Message) -> Message {
+    let Some(looks) = looks(record) else { return reason };
+    message!("{reason}; the value {looks}: {SETTING}")
 }
 
 /// The problems of a pipeline with its schemas. They end with it.

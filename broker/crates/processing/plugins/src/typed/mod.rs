@@ -37,6 +37,7 @@ use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicS
 use millrace_metadata::{Attachment, FaultPolicy, Image, Property, REPARTITION_PREFIX, Stage, Traits};
 use millrace_model::record::encode::RecordParts;
 use millrace_model::record::{RecordError, RecordView};
+use millrace_model::{Message, own_words};
 use millrace_schema::{Catalog, CatalogError, Catalogs, Lookups, Part, ReadError, Relatives, Subject, Writer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -415,6 +416,7 @@ impl Session {
 }
 
 /// The reason why no record of a batch is converted or validated.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum TypedError {
     /// [`Session::fetch`] has to be awaited first.
@@ -425,7 +427,7 @@ pub enum TypedError {
     Catalog(#[from] CatalogError),
     /// Somebody has to register a schema, or to change a config. The text says which.
     #[error("{0}")]
-    Waiting(String),
+    Waiting(Message),
     /// The JSON of a producer's records, or the encoded results, are too large.
     #[error("the records have more than {0} bytes once they are converted; send smaller batches")]
     TooLarge(usize),

@@ -6,6 +6,7 @@ use super::Effects;
 use json_scan::tags::{self, TaggedPaths, occurrences};
 use json_scan::{Json, Kind, Scanner, ValueError};
 use millrace_metadata::{Property, Traits};
+use millrace_model::message;
 use millrace_model::record::{RecordView, Records};
 use millrace_partition::RecordRejection;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,9 +57,9 @@ impl Check {
                 Some(copies) => tagged.iter().find(|(_, path)| copies.iter().any(|copy| overlap(copy, path))),
                 None => escaped(&tagged, record, &result),
             }?;
-            let reason = format!(
-                "it has moved or copied the field {:.300}, which has the tag {tag}; put the plugin that hides this tag before it",
-                path.join(".").escape_debug()
+            let reason = message!(
+                "it has moved or copied the field {field}, which has the tag {tag}; put the plugin that hides this tag before it",
+                field = format!("{:.300}", path.join(".").escape_debug())
             );
             Some(RecordRejection { index: result.offset_delta(), reason })
         };

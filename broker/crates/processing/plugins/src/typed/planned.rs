@@ -8,7 +8,7 @@ use super::{Decoded, Session, TypedError, TypedTopic};
 use crate::known_faults::KnownFaults;
 use millrace_config::kafka_keys::SubjectName;
 use millrace_metadata::{Attachment, FaultPolicy, Stage, topic_of_file};
-use millrace_model::{BoxError, lock};
+use millrace_model::{BoxError, Message, lock, message};
 use millrace_schema::{Kin, Lookups, Part, Query, ReadError, Registered, Relatives, SchemaId, TypeId, Writer};
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -108,14 +108,14 @@ impl PlannedStep {
         faults: &mut KnownFaults,
     ) -> Result<Option<i32>, TypedError> {
         let (typing, Some(lookups)) = (&session.typing, session.source.as_mut()) else { return Ok(None) };
-        let mut reasons = Vec::<((Part, i32, TypeId), Option<(String, bool)>)>::new();
+        let mut reasons = Vec::<((Part, i32, TypeId), Option<(Message, bool)>)>::new();
         for (at, origin) in decoded.origins.iter().enumerate() {
             for (part, datum) in Part::BOTH.into_iter().zip(&origin.data) {
                 let Some(writer) = datum.as_ref().map(|datum| &*datum.writer) else { continue };
                 let schema = (part, writer.registered.id, writer.root);
                 if reasons.iter().all(|(known, _)| *known != schema) {
                     let misfit = self.verdict(check, &typing.origin, (part, writer), lookups);
-                    let misfit = misfit.map_err(|error| TypedError::Waiting(error.to_string()))?;
+                    let misfit = misfit.map_err(|error| TypedError::Waiting(Message::of(&error)))?;
                     reasons.push((schema, misfit.map(|it| (it.reason(topic), it.is_outdated && self.skips_faults))));
                 }
                 let Some((_, Some((reason, waits)))) = reasons.iter().find(|(known, _)| *known == schema) else {
@@ -169,17 +169,17 @@ impl PlannedStep {
 }
 
 impl Misfit {
-    fn reason(&self, topic: &str) -> String {
+    fn reason(&self, topic: &str) -> Message {
         let cause = &self.cause;
         let file = topic_of_file(topic);
-        match self.is_outdated {
-            true => {
-                format!("{cause}; apply the file of {file} again, so that its query is planned for the present columns")
-            }
-            false => format!(
-                "{cause}; the query is planned for the latest version, so declare the column in the file of {file} to \
-                 read its JSON as it is, or add a missing tag or field to that version"
-            ),
+        if self.is_outdated {
+            return message!(
+                "{cause}; apply the file of {file} again, so that its query is planned for the present columns"
+            );
         }
+        message!(
+            "{cause}; the query is planned for the latest version, so declare the column in the file of {file} to \
+             read its JSON as it is, or add a missing tag or field to that version"
+        )
     }
 }

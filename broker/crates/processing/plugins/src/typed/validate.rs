@@ -4,6 +4,7 @@ use super::yield_point::between_records;
 use super::{Session, TypedError, TypedTopic, part_of};
 use millrace_config::kafka_keys::Validation;
 use millrace_model::record::Records;
+use millrace_model::{Message, message};
 use millrace_partition::RecordRejection;
 use millrace_schema::{Lookups, Part, Query, ReadError, Writer};
 use std::sync::Arc;
@@ -11,12 +12,12 @@ use std::sync::Arc;
 /// The reason why a key or a value is not accepted.
 enum Refusal {
     Pending,
-    Invalid(String),
+    Invalid(Message),
 }
 
 impl From<ReadError> for Refusal {
     fn from(error: ReadError) -> Self {
-        if error == ReadError::Pending { Self::Pending } else { Self::Invalid(error.to_string()) }
+        if error == ReadError::Pending { Self::Pending } else { Self::Invalid(Message::of(&error)) }
     }
 }
 
@@ -40,9 +41,9 @@ impl Check<'_> {
         if !is_known {
             let subject = self.subject(&datum.writer)?;
             if lookups.get(Query::InSubject { subject: Arc::clone(&subject), id: datum.id })?.is_none() {
-                return Err(Refusal::Invalid(format!(
-                    "its schema {} is no version of the subject {subject}",
-                    datum.id
+                return Err(Refusal::Invalid(message!(
+                    "its schema {id} is no version of the subject {subject}",
+                    id = datum.id
                 )));
             }
             self.accepted = Some(Arc::clone(&datum.writer));
@@ -52,9 +53,9 @@ impl Check<'_> {
 
     fn subject(&self, writer: &Writer) -> Result<Arc<str>, Refusal> {
         self.topic.subject(self.part, writer).ok_or_else(|| {
-            let id = writer.registered.id;
-            Refusal::Invalid(format!(
-                "its schema {id} is no record with a name, which the subject name strategy of the topic needs"
+            Refusal::Invalid(message!(
+                "its schema {id} is no record with a name, which the subject name strategy of the topic needs",
+                id = writer.registered.id
             ))
         })
     }
@@ -133,7 +134,8 @@ impl Session {
             for check in checks.iter_mut().flatten() {
                 let Some((bytes, header)) = part_of(&record, check.part) else { continue };
                 if let Err(Refusal::Invalid(cause)) = check.run(lookups, bytes, header) {
-                    reason.get_or_insert_with(|| format!("the {} is not valid: {cause}", check.part.name()));
+                    let part = Message::from(check.part.name());
+                    reason.get_or_insert_with(|| message!("the {part} is not valid: {cause}"));
                 }
             }
             // A plugin may have made several records of one.

@@ -1,7 +1,7 @@
 //! No tick interrupts the host while it decodes, and a few bytes can claim much work. So it checks its time now and then, as a guest does.
 
 use super::TypedError;
-use millrace_model::Clock;
+use millrace_model::{Clock, Message};
 use millrace_plugin_host::{CancelToken, GuestThreads};
 use millrace_plugin_types::Fault;
 use std::sync::Arc;
@@ -32,6 +32,6 @@ pub(super) fn between_records(yield_point: Option<&YieldPoint>) -> impl FnMut() 
         if now.saturating_sub(*began.get_or_insert(now)) > SLOT_NS {
             threads.step_back();
         }
-        if cancel.is_cancelled() { Err(TypedError::Waiting(Fault::Cancelled.to_string())) } else { Ok(()) }
+        if cancel.is_cancelled() { Err(TypedError::Waiting(Message::of(&Fault::Cancelled))) } else { Ok(()) }
     }
 }

@@ -101,7 +101,7 @@ impl Failure {
         let records = records
             .iter()
             .filter(|_| !lines.is_empty())
-            .map(|it| RefusedLine { line: line(it.index).copied(), reason: it.reason.clone() });
+            .map(|it| RefusedLine { line: line(it.index).copied(), reason: it.reason.to_string() });
         Self::Refused(reason, records.collect())
     }
 

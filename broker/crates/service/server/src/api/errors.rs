@@ -183,9 +183,9 @@ mod tests {
 
     #[test]
     fn a_failure_of_the_host_is_retriable_for_the_producer_and_a_refused_record_is_not() {
-        let unavailable = AppendError::StageUnavailable { message: String::new() };
+        let unavailable = AppendError::StageUnavailable { message: "".into() };
         assert!(append(&unavailable).is_retriable());
-        let refused = AppendError::Invalid { records: Vec::new(), message: String::new() };
+        let refused = AppendError::Invalid { records: Vec::new(), message: "".into() };
         assert!(!append(&refused).is_retriable());
     }
 

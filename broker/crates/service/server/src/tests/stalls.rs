@@ -26,7 +26,7 @@ impl BatchStage for Obedient {
         let (is_down, is_slow) = (has(b"down"), has(b"slow"));
         Box::pin(async move {
             if is_down {
-                return StageOutcome::Unavailable { message: "the component is missing".to_owned() };
+                return StageOutcome::Unavailable { message: "the component is missing".into() };
             }
             if is_slow {
                 sleep(SECOND * 20).await;

@@ -53,8 +53,8 @@ fn process(batch: &Batch) -> StageOutcome {
     let mut records = batch.bytes().to_vec();
     let find = |word: &[u8], records: &[u8]| records.windows(word.len()).position(|part| part == word);
     if find(b"halt", &records).is_some() {
-        let records = vec![RecordRejection { index: 0, reason: "halt".to_owned() }];
-        return StageOutcome::Rejected { records, message: "halt".to_owned() };
+        let records = vec![RecordRejection { index: 0, reason: "halt".into() }];
+        return StageOutcome::Rejected { records, message: "halt".into() };
     }
     let section = if find(b"drop", &records).is_some() {
         Section::default()

@@ -34,7 +34,7 @@ use crate::stalls::Writes;
 use bytes::BytesMut;
 use futures::future::join_all;
 use millrace_access::Identity;
-use millrace_model::{Batch, Offset, PartitionId, TopicId};
+use millrace_model::{Batch, Message, Offset, PartitionId, TopicId};
 use millrace_partition::{Append, AppendCondition, AppendError, Appended, Guard, PartitionHandle, RecordRejection};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::TopicName;
@@ -97,7 +97,7 @@ struct Unverified {
 struct Failure {
     error: ErrorCode,
     records: Vec<RecordRejection>,
-    message: Option<String>,
+    message: Option<Message>,
     /// The first offset of the log, if Kafka reports it with this error.
     log_start: Option<Offset>,
     /// The error of the partition, which says more than the response.
@@ -224,8 +224,10 @@ impl BatchState {
 }
 
 impl Failure {
+    /// The message must name no other topic than that of the batch.
     fn new(error: ErrorCode, message: Option<&str>) -> Self {
-        Self { error, records: Vec::new(), message: message.map(str::to_owned), log_start: None, source: None }
+        let message = message.map(|words| Message::own(words.to_owned()));
+        Self { error, records: Vec::new(), message, log_start: None, source: None }
     }
 
     /// Converts the error of an append. `log_start` is kept only for the errors with which Kafka reports it.
@@ -243,10 +245,10 @@ impl Failure {
             AppendError::Invalid { records, message } | AppendError::InvalidTimestamp { records, message } => {
                 Self { error: code, records, message: Some(message), log_start, source: None }
             }
-            AppendError::Outgrown { message } => Self::new(code, Some(&message)),
-            error @ AppendError::StageUnavailable { .. } => {
-                let message = Some(error.to_string());
-                Self { message, source: Some(Box::new(error)), ..Self::new(code, None) }
+            AppendError::Outgrown { message } => Self { message: Some(message), ..Self::new(code, None) },
+            AppendError::StageUnavailable { message } => {
+                let source = Box::new(AppendError::StageUnavailable { message: message.clone() });
+                Self { message: Some(message), source: Some(source), ..Self::new(code, None) }
             }
             // Kafka sends a message only if it names the records at fault.
             error => {

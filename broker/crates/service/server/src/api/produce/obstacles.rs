@@ -78,7 +78,7 @@ fn of_refusal(context: &Context, batches: &TopicBatches, index: PartitionId, fai
 /// Finds the reason for an error in the state of the partition and of this node.
 fn explain(context: &Context, partition: &Partition, failure: &Failure) -> (Hindrance, String) {
     match (failure.error, &failure.message) {
-        (ErrorCode::NotEnoughReplicas, Some(message)) => (Hindrance::Coordinator, message.clone()),
+        (ErrorCode::NotEnoughReplicas, Some(message)) => (Hindrance::Coordinator, message.to_string()),
         (ErrorCode::NotEnoughReplicas, None) => {
             let reason = format!("the in-sync replicas ({}) are fewer than min.insync.replicas", nodes(&partition.isr));
             (Hindrance::Replicas, reason)

@@ -21,50 +21,49 @@ pub(super) fn encode(mut production: Production) -> Outcome {
     }
     super::closed::refuse(&mut production);
     if production.any(|batch| matches!(batch, BatchState::Done(Err(Failure { message: Some(_), .. })))) {
-        hide_topics(&mut production);
+        render_failures(&mut production);
     }
     let Production { context, connection, out, version, correlation, topics, .. } = production;
     let mut response = ProduceResponse::begin(out, version, correlation, topics.len());
     let mut leaders = CurrentLeaders::new(&context, connection.listener());
-    let mut room = MAX_REASON_BYTES;
     for topic in &topics {
         response.topic(topic.id, &topic.name, topic.partitions.len());
         for (index, batch) in &topic.partitions {
-            encode_partition(&context, &mut response, topic, *index, batch, &mut leaders, &mut room);
+            encode_partition(&context, &mut response, topic, *index, batch, &mut leaders);
         }
         response.end_topic();
     }
     Outcome::Reply(response.finish(&leaders.endpoints()).into())
 }
 
-/// Takes the topics that the producer may not describe out of the messages, such as a dead-letter topic.
-fn hide_topics(production: &mut Production) {
-    let Some(caller) = production.caller.clone().map(Caller::Client) else { return };
+/// Shortens the lists of refused records, and takes the topics that the producer may not describe out of all texts.
+fn render_failures(production: &mut Production) {
+    let caller = production.caller.clone().map(Caller::Client);
     let image = production.context.cluster.image();
-    let hidden = production.context.authorizer.hidden_topics(&image, &caller, "");
+    let authorizer = &production.context.authorizer;
+    let hidden = caller.as_ref().map(|caller| authorizer.hidden_topics(&image, caller, ""));
+    let mut room = MAX_REASON_BYTES;
     for batch in batches_of(&mut production.topics) {
-        if let BatchState::Done(Err(Failure { message: Some(message), .. })) = batch {
-            *message = hidden.hide(message);
+        let BatchState::Done(Err(failure)) = batch else { continue };
+        keep_fitting(&mut failure.records, &mut room);
+        let Some(hidden) = &hidden else { continue };
+        let reasons = failure.records.iter_mut().map(|record| &mut record.reason);
+        for message in reasons.chain(&mut failure.message) {
+            *message = hidden.render(message).into();
         }
     }
 }
 
-/// Returns the first refused records whose reasons fit into the room, and reduces it.
-fn listed<'a>(records: &'a [RecordRejection], room: &mut usize) -> Vec<(i32, &'a str)> {
-    let mut listed = Vec::new();
-    for record in records {
-        let size = record.reason.len() + size_of::<i32>();
-        if size > *room {
-            *room = 0;
-            break;
-        }
-        *room -= size;
-        listed.push((record.index, record.reason.as_str()));
-    }
-    listed
+/// Keeps the first refused records whose reasons fit into the room, and reduces it.
+fn keep_fitting(records: &mut Vec<RecordRejection>, room: &mut usize) {
+    records.retain(|record| {
+        let rest = room.checked_sub(record.reason.len() + size_of::<i32>());
+        *room = rest.unwrap_or(0);
+        rest.is_some()
+    });
 }
 
-/// Encodes the outcome of one batch. `room` is the number of bytes that remain for reasons.
+/// Encodes the outcome of one batch.
 fn encode_partition(
     context: &Context,
     response: &mut ProduceResponse,
@@ -72,7 +71,6 @@ fn encode_partition(
     index: PartitionId,
     batch: &BatchState,
     leaders: &mut CurrentLeaders<'_>,
-    room: &mut usize,
 ) {
     match batch {
         BatchState::Done(Ok(appended)) | BatchState::Uncommitted(appended, _) => response.partition(&Produced {
@@ -82,7 +80,7 @@ fn encode_partition(
             ..Produced::error(index, ErrorCode::None)
         }),
         BatchState::Done(Err(failure)) => {
-            let records = listed(&failure.records, room);
+            let records = Vec::from_iter(failure.records.iter().map(|record| (record.index, &*record.reason)));
             let full_disk = obstacles::full_disk(context, failure);
             response.partition(&Produced {
                 records: &records,
@@ -118,11 +116,15 @@ mod tests {
 
     #[test]
     fn the_reasons_of_all_refused_records_of_a_request_have_a_limit() {
-        let refused = |index| RecordRejection { index, reason: "x".repeat(100) };
-        let records: Vec<_> = (0..10_000).map(refused).collect();
+        let refused = |index| RecordRejection { index, reason: "x".repeat(100).into() };
         let mut room = MAX_REASON_BYTES;
-        assert_eq!(listed(&records[..2], &mut room).len(), 2);
-        let listed_later = (0..3).map(|_| listed(&records, &mut room).len()).sum::<usize>();
+        let mut listed = |count: i32| {
+            let mut records: Vec<_> = (0..count).map(refused).collect();
+            keep_fitting(&mut records, &mut room);
+            records.len()
+        };
+        assert_eq!(listed(2), 2);
+        let listed_later = (0..3).map(|_| listed(10_000)).sum::<usize>();
         assert_eq!(listed_later, MAX_REASON_BYTES / 104 - 2);
     }
 }
