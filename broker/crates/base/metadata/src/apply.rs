@@ -4,7 +4,7 @@ use crate::command::{DeletedTopic, ProducerIds};
 use crate::migration::{Rule, migrated};
 use crate::replicas::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
 use crate::{ApplyError, Attachment, Command, ConfigOf, Image, Plugin, PluginReference, Response, Topic};
-use millrace_model::{IntoOrdered as _, ProducerId, TopicId};
+use millrace_model::{IntoOrdered as _, ProducerId, TopicId, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -304,7 +304,7 @@ impl Image {
         for class in &plugin.java_classes {
             self.version.require(Rule::Declarations)?;
             if let Some(other) = self.plugins().find(|it| it.name != plugin.name && it.java_classes.contains(class)) {
-                let reason = format!("{} already stands for {class}; delete that plugin first", other.reference());
+                let reason = message!("{} already stands for {class}; delete that plugin first", other.reference());
                 return Err(ApplyError::request(reason));
             }
         }
@@ -320,7 +320,7 @@ impl Image {
             return Err(ApplyError::PluginInUse { plugin, topic: topic.name.clone() });
         }
         if let Some(connector) = self.connectors().find(|connector| connector.spec.plugins().any(is_it)) {
-            return Err(ApplyError::request(format!("the connector {} runs {plugin}", connector.name)));
+            return Err(ApplyError::request(message!("the connector {} runs {plugin}", connector.name)));
         }
         match Arc::make_mut(&mut self.plugins).remove(&(name.to_owned(), version.to_owned())) {
             Some(_) => Ok(Response::Done),

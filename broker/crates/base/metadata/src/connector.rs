@@ -12,7 +12,7 @@ use crate::security::Owner;
 use crate::sorted::Order;
 use crate::trace::{Trace, TraceKind};
 use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
-use millrace_model::NodeId;
+use millrace_model::{Message, NodeId, message};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -390,7 +390,10 @@ impl Image {
             }
             _ => return Ok(()),
         };
-        Err(ApplyError::request(format!("{CONNECTOR_OFFSETS} has the offsets of connectors, and {reason}")))
+        Err(ApplyError::request(message!(
+            "{CONNECTOR_OFFSETS} has the offsets of connectors, and {}",
+            Message::from(reason)
+        )))
     }
 
     pub(crate) fn change_connector(&mut self, name: &str, change: &ConnectorChange) -> Result<Response, ApplyError> {

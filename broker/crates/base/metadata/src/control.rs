@@ -1,7 +1,7 @@
 //! What operators change about attachments at the follow stage. Topic files do not describe it, so applying them does not undo it.
 
 use crate::{ApplyError, Attachment, Image, Response, StartAt, Topic};
-use millrace_model::TopicId;
+use millrace_model::{TopicId, message};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ impl Image {
         let steps = steps.filter_map(|step| Some(step.follow.as_ref()?.name.clone()));
         let steps = Vec::from_iter(steps.filter(|step| step == name || !matches!(action, FollowAction::Continue(_))));
         if steps.is_empty() {
-            return Err(ApplyError::request(format!("{} has no plugin {name:.64} at the follow stage", topic.name)));
+            return Err(ApplyError::request(message!("{} has no plugin {name:.64} at the follow stage", topic.name)));
         }
         for step in steps {
             let since = topic.followed_since.entry(step.clone()).or_insert(self.index);

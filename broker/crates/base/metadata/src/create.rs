@@ -6,7 +6,7 @@ use crate::{
     ApplyError, Image, MAX_PARTITIONS_PER_COMMAND, NO_LEADER, Partition, Response, Topic, apply::check_keys,
     assign_replicas, check_topic_name, is_internal_topic,
 };
-use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId};
+use millrace_model::{LeaderEpoch, Message, NodeId, PartitionId, TopicId, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl Image {
             if matches!(wanted.placement, Placement::Spread { .. } | Placement::Assigned(_))
                 && self.is_changelog_of_ended_build(name)
             {
-                return Err(ApplyError::request(format!("the query of {name} was rebuilt or removed")));
+                return Err(ApplyError::request(message!("the query of {name} was rebuilt or removed")));
             }
         }
         self.check_attachments(&wanted.attachments)?;
@@ -309,8 +309,9 @@ impl Placement {
     }
 }
 
+/// The reason must name no topic.
 fn bad_assignment(reason: String) -> ApplyError {
-    ApplyError::ReplicaAssignment { reason }
+    ApplyError::ReplicaAssignment { reason: Message::own(reason) }
 }
 
 fn bound(sizes: impl Iterator<Item = usize>) -> Result<(), ApplyError> {

@@ -2,11 +2,12 @@
 
 use crate::dependents::HOW_TO_OVERRIDE;
 use crate::names::NameFault;
-use millrace_model::{LeaderEpoch, Message, NodeId, PartitionId, TopicId, message};
+use millrace_model::{LeaderEpoch, Message, NodeId, PartitionId, TopicId, own_words};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The error of a command that was rejected. The metadata has not changed.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApplyError {
@@ -20,7 +21,7 @@ pub enum ApplyError {
     #[error("Topic name is invalid: {0}")]
     TopicName(NameFault),
     /// INVALID_TOPIC_EXCEPTION: the name differs from an existing one only in '.' and '_'.
-    #[error("{}", self.message())]
+    #[error("Topic '{name}' collides with existing topic: {existing}")]
     TopicCollides {
         /// The requested name.
         name: String,
@@ -103,7 +104,7 @@ pub enum ApplyError {
         factor: i16,
     },
     /// INVALID_REPLICATION_FACTOR: the factor is larger than the number of brokers, or all brokers are fenced.
-    #[error("Unable to replicate the partition {factor} time(s): {}", too_few(*factor, *brokers))]
+    #[error("Unable to replicate the partition {factor} time(s): {}", Message::own(too_few(*factor, *brokers)))]
     NotEnoughBrokers {
         /// The requested replication factor.
         factor: i16,
@@ -114,10 +115,11 @@ pub enum ApplyError {
     #[error("{reason}")]
     ReplicaAssignment {
         /// The reason.
-        reason: String,
+        #[serde(flatten, with = "with_own_words")]
+        reason: Message,
     },
     /// INVALID_REQUEST: a view has no partitions, configs or views of its own.
-    #[error("{}", self.message())]
+    #[error("{view} is a view of {source_topic}, which has its records, partitions and configs")]
     IsView {
         /// The view's name.
         view: String,
@@ -125,7 +127,7 @@ pub enum ApplyError {
         source_topic: String,
     },
     /// INVALID_REQUEST: a topic cannot be deleted before its views.
-    #[error("{}", self.message())]
+    #[error("{topic} cannot be deleted, because {view} is a view of it; delete the view first, {HOW_TO_OVERRIDE}")]
     HasView {
         /// The topic's name.
         topic: String,
@@ -133,17 +135,18 @@ pub enum ApplyError {
         view: String,
     },
     /// INVALID_CONFIG: the configs of a topic break a rule of tiered storage.
-    #[error("{reason}")]
+    #[error("{}", Message::own(reason.clone()))]
     Tiering {
-        /// The rule.
+        /// The rule. It names no other topic than that of the command.
         reason: String,
     },
     /// INVALID_CONFIG
-    #[error("{}", self.message())]
+    #[error("Invalid value for configuration {key}: {reason}")]
     Config {
         /// The config's name.
         key: String,
         /// The reason.
+        #[serde(flatten, with = "with_own_words")]
         reason: Message,
     },
     /// INVALID_REQUEST: the configs are not those of [`Command::ExpectConfig`](crate::Command::ExpectConfig), or what a change of the
@@ -170,7 +173,7 @@ pub enum ApplyError {
         hash: String,
     },
     /// The plugin cannot be removed because it is attached to a topic.
-    #[error("{}", self.message())]
+    #[error("plugin {plugin} is attached to topic {topic}; detach it first")]
     PluginInUse {
         /// `name@version`.
         plugin: String,
@@ -292,6 +295,7 @@ pub enum ApplyError {
     #[error("{reason}")]
     Request {
         /// The reason.
+        #[serde(flatten, with = "with_own_words")]
         reason: Message,
     },
 }
@@ -300,27 +304,28 @@ impl ApplyError {
     pub(crate) fn request(reason: impl Into<Message>) -> Self {
         Self::Request { reason: reason.into() }
     }
+}
 
-    /// Returns its text. The errors that can name a topic which the command does not name have that as an operand.
-    pub fn message(&self) -> Message {
-        match self {
-            Self::TopicCollides { name, existing } => {
-                message!("Topic '{name}' collides with existing topic: {existing}")
-            }
-            Self::IsView { view, source_topic } => {
-                message!("{view} is a view of {source_topic}, which has its records, partitions and configs")
-            }
-            Self::HasView { topic, view } => message!(
-                "{topic} cannot be deleted, because {view} is a view of it; delete the view first, {how_to_override}",
-                how_to_override = Message::from(HOW_TO_OVERRIDE)
-            ),
-            Self::Config { key, reason } => message!("Invalid value for configuration {key}: {reason}"),
-            Self::PluginInUse { plugin, topic } => {
-                message!("plugin {plugin} is attached to topic {topic}; detach it first")
-            }
-            Self::Request { reason } => reason.clone(),
-            _ => self.to_string().into(),
-        }
+/// Sends a reason with its own words, because the node that has forwarded a command renders the error for its caller.
+mod with_own_words {
+    use millrace_model::{Message, OwnWords};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Parts {
+        reason: String,
+        #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+        own_words: OwnWords,
+    }
+
+    pub(super) fn serialize<S: Serializer>(reason: &Message, serializer: S) -> Result<S::Ok, S::Error> {
+        let (reason, own_words) = reason.clone().into_parts();
+        Parts { reason, own_words }.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Message, D::Error> {
+        let Parts { reason, own_words } = Parts::deserialize(deserializer)?;
+        Ok(Message::from_parts(reason, own_words))
     }
 }
 
@@ -333,4 +338,28 @@ fn too_few(factor: i16, brokers: usize) -> String {
         "The target replication factor of {factor} cannot be reached because only {brokers} broker(s) are registered or \
          some brokers have all their log directories cordoned."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_model::message;
+
+    fn loud(json: &str) -> Message {
+        let error: ApplyError = serde_json::from_str(json).unwrap();
+        Message::of(&error).map_operands(&str::to_uppercase)
+    }
+
+    #[test]
+    fn the_refusal_of_a_forwarded_command_keeps_its_own_words_and_is_an_operand_without_them() {
+        let topic = "the";
+        let error = ApplyError::Config { key: "key".to_owned(), reason: message!("{topic} is the table") };
+        let sent = serde_json::to_string(&error).unwrap();
+        assert_eq!(loud(&sent), "Invalid value for configuration KEY: THE is the table");
+        assert_eq!(loud(r#"{"request":{"reason":"the table"}}"#), "THE TABLE");
+
+        // A node that knows no own words reads the same two texts.
+        let fields = &serde_json::to_value(&error).unwrap()["config"];
+        assert_eq!([&fields["key"], &fields["reason"]], ["key", "the is the table"]);
+    }
 }

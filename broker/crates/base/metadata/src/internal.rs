@@ -10,7 +10,7 @@ use crate::names::{
 };
 use crate::{ApplyError, ConnectorKind, ContentHash, Image, Settings, TargetState, Topic};
 use ConfigLimit::{AtLeast, Exactly};
-use millrace_model::{IntoOrdered as _, TopicId};
+use millrace_model::{IntoOrdered as _, Message, TopicId};
 use std::collections::BTreeMap;
 use thiserror::Error;
 
@@ -252,7 +252,8 @@ impl Image {
         let remaining = Vec::from_iter(self.topics().map(|topic| &**topic).filter(|topic| !gone.contains(&topic.id)));
         let refusals = internal.into_iter().filter_map(|(topic, kind)| {
             let reason = format!("it cannot be deleted{}", self.use_of(kind, &topic.name, &remaining)?);
-            Some((topic.id, ApplyError::request(kind.refusal(&topic.name, &reason))))
+            // It names only the topic that is to be deleted.
+            Some((topic.id, ApplyError::request(Message::own(kind.refusal(&topic.name, &reason)))))
         });
         refusals.into_map()
     }

@@ -159,15 +159,15 @@ impl Image {
         let checked = match precondition {
             Precondition::Generation { topic, generation } => match self.existing_topic(topic)? {
                 topic if topic.generation == generation => Ok(()),
-                topic => Err(format!("the plugins of {} have been changed by another request; try again", topic.name)),
+                topic => Err(message!("the plugins of {} have been changed by another request; try again", topic.name)),
             },
             Precondition::Links(topic) => {
                 let topic = self.existing_topic(topic)?;
                 let checked = topic.attachments.iter().try_for_each(|it| self.check_links(&topic.name, it));
-                checked.map_err(|reason| format!("topic {}: {reason}", topic.name))
+                checked.map_err(|reason| message!("topic {}: {reason}", topic.name))
             }
             Precondition::StateMemory { of_partition, most } if self.state_memory(of_partition) > most => {
-                Err("the states and tables of all plugins would exceed state-budget".to_owned())
+                Err("the states and tables of all plugins would exceed state-budget".into())
             }
             Precondition::StateMemory { .. } => Ok(()),
         };

@@ -3,7 +3,7 @@
 //! Only the connector `mirror` appends to such a topic, because any other batch would take the offsets of a record that is still to come.
 
 use crate::{ApplyError, Attachment, Image, Response, Stage, Topic};
-use millrace_model::TopicId;
+use millrace_model::{Message, TopicId, message};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -37,18 +37,21 @@ impl Topic {
     }
 
     /// Refuses a change that a read replica cannot have.
-    pub(crate) fn check_not_a_replica(&self, consequence: &str) -> Result<(), ApplyError> {
+    pub(crate) fn check_not_a_replica(&self, consequence: &'static str) -> Result<(), ApplyError> {
         let Some(source) = self.replica_of() else { return Ok(()) };
+        let consequence = Message::from(consequence);
         let reason =
-            format!("{} is a read replica of {} in {}, so {consequence}", self.name, source.topic, source.cluster);
+            message!("{} is a read replica of {} in {}, so {consequence}", self.name, source.topic, source.cluster);
         Err(ApplyError::request(reason))
     }
 
     /// Refuses plugins that would never see the records of a mirror topic.
     pub(crate) fn check_mirror_attachments(&self, attachments: &[Attachment]) -> Result<(), ApplyError> {
         if self.is_mirror() && attachments.iter().any(|attachment| attachment.stage == Stage::Produce) {
-            let advice = "use a view or the follow stage, or promote the topic";
-            let reason = format!("{} is a mirror topic, which has no produce stage; {advice}", self.name);
+            let reason = message!(
+                "{} is a mirror topic, which has no produce stage; use a view or the follow stage, or promote the topic",
+                self.name
+            );
             return Err(ApplyError::request(reason));
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Kafka's rules for topic names.
 
+use millrace_model::own_words;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use thiserror::Error;
@@ -67,6 +68,7 @@ pub fn is_redrive_group(group: &str) -> bool {
 }
 
 /// Why a topic name is not valid, in the words of Kafka's own messages.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NameFault {

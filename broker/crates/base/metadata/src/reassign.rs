@@ -19,7 +19,7 @@ use crate::election::ElectionRules;
 use crate::migration::Rule;
 use crate::replicas::Drafts;
 use crate::{ApplyError, Image, Move, Partition, Reassignment, Response, Topic};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, message};
 use std::sync::Arc;
 
 impl Partition {
@@ -185,9 +185,10 @@ impl Image {
                 let known = Some(partition.former.clone()).filter(|former| !former.is_empty());
                 let former = known.unwrap_or_else(|| without(&partition.replicas, &partition.adding));
                 if !rules.unclean && !partition.isr.iter().any(|id| former.contains(id)) {
-                    let reason = format!(
+                    let reason = message!(
                         "Unable to revert partition assignment for {}:{} because it would require an unclean leader election.",
-                        topic.name, wanted.at.partition
+                        topic.name,
+                        wanted.at.partition
                     );
                     return Err(ApplyError::ReplicaAssignment { reason });
                 }
@@ -195,9 +196,10 @@ impl Image {
             }
         };
         if !rules.keeps_enough_copies(partition, &next) {
-            let reason = format!(
+            let reason = message!(
                 "Fewer replicas of {}:{} than min.insync.replicas would have all committed records. Try again when more replicas are in sync.",
-                topic.name, wanted.at.partition
+                topic.name,
+                wanted.at.partition
             );
             return Err(ApplyError::ReplicaAssignment { reason });
         }

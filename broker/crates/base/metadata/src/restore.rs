@@ -14,7 +14,7 @@ use crate::{
     NO_LEADER, Partition, Response, RunState, Settings, Sorted, TargetState, Topic,
 };
 use deletions::Deletions;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, ProducerId, TopicId, TopicPartition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, ProducerId, TopicId, TopicPartition, message};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -279,7 +279,7 @@ impl Image {
         let broker = self.broker(id).ok_or(ApplyError::UnknownBroker { id })?.broker_epoch();
         let mut others = self.restores.copies.values().filter(|(other, _)| other == name).map(|(_, broker)| broker.id);
         if let Some(other) = others.find(|other| *other != id && self.is_live(*other)) {
-            let reason = format!("node {other} is restoring {name}; wait until the topic exists");
+            let reason = message!("node {other} is restoring {name}; wait until the topic exists");
             return Err(ApplyError::request(reason));
         }
         let restores = Arc::make_mut(&mut self.restores);

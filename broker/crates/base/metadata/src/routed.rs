@@ -2,7 +2,7 @@
 //! there, so rights, links and erasure treat it like one from the topic file.
 
 use crate::{ApplyError, Attachment, Image, Response, Topic, check_topic_name};
-use millrace_model::TopicId;
+use millrace_model::{Message, TopicId, message};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -87,7 +87,7 @@ impl Image {
     pub(crate) fn add_outputs(&mut self, id: TopicId, step: &str, names: &[String]) -> Result<Response, ApplyError> {
         let topic = Arc::clone(self.existing_topic(id)?);
         let checked = names.iter().try_for_each(|name| self.check_output(&topic.name, name));
-        checked.map_err(|error| ApplyError::request(error.to_string()))?;
+        checked.map_err(|error| ApplyError::request(Message::of(&error)))?;
         self.change_outputs(&topic, |attachment| {
             if attachment.is_step(step) {
                 attachment.add_routed_outputs(names);
@@ -97,7 +97,7 @@ impl Image {
         match self.topic_by_id(id).is_some_and(|topic| topic.attachments.iter().any(|it| it.is_step(step) && fits(it)))
         {
             true => Ok(Response::Done),
-            false => Err(ApplyError::request(format!("the plugin {step} cannot have further outputs"))),
+            false => Err(ApplyError::request(message!("the plugin {step} cannot have further outputs"))),
         }
     }
 

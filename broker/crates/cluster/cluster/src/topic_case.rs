@@ -4,7 +4,7 @@
 //! and `storage` keeps such a topic from taking the directory of another one.
 
 use millrace_metadata::{ApplyError, Command, Image};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use std::collections::BTreeMap;
 
 /// Fails if a command creates a topic whose name differs from another one only in case.
@@ -18,11 +18,11 @@ pub(super) fn check(image: &Image, command: &Command) -> Result<(), ApplyError> 
         image.topics().map(|topic| (topic.name.to_ascii_lowercase(), topic.name.as_str())).into_map();
     for name in created {
         if *names.entry(name.to_ascii_lowercase()).or_insert(name) != name {
-            let reason = format!(
+            let reason = message!(
                 "the name {name:?} differs from that of another topic only in case, which the file system of this node \
                  ignores; choose another name, or keep the data on a case-sensitive volume"
             );
-            return Err(ApplyError::Request { reason: reason.into() });
+            return Err(ApplyError::Request { reason });
         }
     }
     Ok(())

@@ -51,7 +51,7 @@ impl Image {
                 cause = stop.cause,
                 next_step = stop.next_step(&before.name)
             ))),
-            None => before.build.clone().ok_or_else(|| ApplyError::request(format!("{} has no query", before.name))),
+            None => before.build.clone().ok_or_else(|| ApplyError::request(message!("{} has no query", before.name))),
         };
         topic.build = match change {
             QueryChange::Set(query) => Some(self.build_for(&before, query)?),
@@ -103,23 +103,23 @@ impl Image {
     }
 
     /// Checks that a query can read its sources, and that nothing which it writes returns to them.
-    fn check_query(&self, topic: &Topic, query: &Query) -> Result<(), String> {
+    fn check_query(&self, topic: &Topic, query: &Query) -> Result<(), Message> {
         let name = &topic.name;
         if topic.is_mirror() || name.starts_with("__") {
-            return Err(format!("{name} is a mirror topic or an internal one, so a query cannot write to it"));
+            return Err(message!("{name} is a mirror topic or an internal one, so a query cannot write to it"));
         }
         if !query.is_well_formed() {
             return Err(
-                "the tasks of the query do not fit together; this is a bug in Millrace, so please report it".to_owned()
+                "the tasks of the query do not fit together; this is a bug in Millrace, so please report it".into()
             );
         }
         let dead_letters = query.attachments().filter_map(|step| step.dead_letters()).into_set();
         if dead_letters.contains(name.as_str()) {
-            return Err(format!("{name} has the results of the query; choose another topic for its dead letters"));
+            return Err(message!("{name} has the results of the query; choose another topic for its dead letters"));
         }
         let mut others = self.topics_writing_to(name).filter(|other| other.id != topic.id);
         if let Some(other) = others.find(|it| it.plugins().any(|plugin| plugin.targets().any(|to| to == name))) {
-            return Err(format!(
+            return Err(message!(
                 "a plugin or the query of {} writes to {name}, so its records would mix with the results; give one of \
                  the two another topic",
                 crate::topic_of_file(&other.name)
@@ -127,14 +127,14 @@ impl Image {
         }
         for source in query.sources() {
             if self.leads_to(name, source) {
-                return Err(format!(
+                return Err(message!(
                     "the results of this query reach {source}, so they would return to it without end; read another \
                      topic, or remove the query or the plugin that leads back"
                 ));
             }
-            self.check_input(name, source).map_err(|error| error.to_string())?;
+            self.check_input(name, source).map_err(|error| Message::of(&error))?;
             for target in &dead_letters {
-                self.check_output(source, target).map_err(|error| error.to_string())?;
+                self.check_output(source, target).map_err(|error| Message::of(&error))?;
             }
         }
         Ok(())
@@ -144,10 +144,9 @@ impl Image {
     fn begin_build(&mut self, topic: &Topic, query: Arc<Query>, start: StartAt) -> Result<QueryBuild, ApplyError> {
         let is_stream = |name: &&str| self.topic(name).is_some_and(|it| it.has_policy("compact") != Some(true));
         if matches!(start, StartAt::Offset(_)) && query.sources().into_iter().filter(is_stream).count() > 1 {
-            let advice = "begin at a time, at beginning or at now";
-            return Err(ApplyError::request(format!(
-                "the query reads several topics, and an offset is a place in one; {advice}"
-            )));
+            return Err(ApplyError::request(
+                "the query reads several topics, and an offset is a place in one; begin at a time, at beginning or at now",
+            ));
         }
         let (number, paused) = (self.index, topic.build.as_ref().is_some_and(|build| build.paused));
         let twin = self.twin_for(topic, &query);
@@ -161,7 +160,7 @@ impl Image {
         let longest = QueryBuild { number: u64::MAX, ..build.clone() }.own_topics(&topic.name);
         let longest = longest.iter().filter(|name| !name.starts_with(INBOXES)).map(String::len).max().unwrap_or(0);
         if longest > MAX_TOPIC_NAME {
-            return Err(ApplyError::request(format!(
+            return Err(ApplyError::request(message!(
                 "the names of the query's internal topics contain that of its topic; shorten it by {} characters",
                 longest - MAX_TOPIC_NAME
             )));
@@ -238,7 +237,7 @@ impl Topic {
         }
         match self.query().filter(|query| query.is_updating) {
             None => Ok(()),
-            Some(_) => Err(ApplyError::request(format!(
+            Some(_) => Err(ApplyError::request(message!(
                 "the query of {} updates its rows, and their old values would stay in their present partitions; first \
                  apply its file without the query, and then with the query and the new number of partitions",
                 self.name

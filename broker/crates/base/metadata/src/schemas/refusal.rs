@@ -1,11 +1,13 @@
 //! The reasons why the registry refuses a change. Clients look for the words of Confluent's registry in some of them.
 
 use super::Schemas;
+use millrace_model::own_words;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The reason why the registry refuses a change.
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SchemaRefusal {

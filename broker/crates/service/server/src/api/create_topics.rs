@@ -48,7 +48,8 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
     let mut outcomes = create(context, topics, request.validate_only).await.into_iter();
     let results = decided.into_iter().map(|(topic, new)| {
         let nothing = || Err((ErrorCode::InvalidRequest, "The topic was not created.".into()));
-        let new = new.map_err(|(code, reason): Failure| (code, Message::from(reason)));
+        // The checks before the command name only the requested topic.
+        let new = new.map_err(|(code, reason): Failure| (code, Message::own(reason)));
         let outcome = new.and_then(|new| Ok((outcomes.next().unwrap_or_else(nothing)?, new.config)));
         let result = CreatableTopicResult::default().with_name(topic.name.clone());
         if outcome.is_ok() && !request.validate_only {
@@ -152,9 +153,9 @@ async fn create(
     let command = Command::CreateTopics { topics };
     let response = if validate_only {
         let image = context.cluster.image();
-        image.apply(image.index() + 1, &command).1.map_err(|error| (errors::apply(&error), error.message()))
+        image.apply(image.index() + 1, &command).1.map_err(|error| (errors::apply(&error), Message::of(&error)))
     } else {
-        context.cluster.propose(command).await.map_err(|error| (errors::propose(&error), error.to_string().into()))
+        context.cluster.propose(command).await.map_err(|error| (errors::propose(&error), Message::of(&error)))
     };
     match response {
         Ok(Response::Created(created)) => {
@@ -167,7 +168,7 @@ async fn create(
                 let names: Vec<_> = names.collect();
                 context.partitions.opened(context.cluster.image().index(), &names).await;
             }
-            let refused = |error: ApplyError| (errors::apply(&error), error.message());
+            let refused = |error: ApplyError| (errors::apply(&error), Message::of(&error));
             created.into_iter().map(|created| created.map_err(refused)).collect()
         }
         Ok(_) => Vec::new(),

@@ -127,7 +127,7 @@ impl RequestContext {
 
     /// Returns the message of a refused command, without the topics that the caller may not see. It has named `asked`.
     pub(super) fn explain(&self, error: &ApplyError, asked: &str) -> String {
-        self.hide_topics(&error.message(), asked)
+        self.hide_topics(&Message::of(error), asked)
     }
 
     /// Like [`Self::explain`], for any message.
