@@ -147,7 +147,7 @@ pub fn check_types(fields: &[Field], settings: &Settings) -> Vec<FieldProblem> {
                 Boolean if text.trim().to_lowercase().parse::<bool>().is_err() => "must be true or false",
                 _ => continue,
             };
-            problems.push(FieldProblem::new(key.clone(), reason.to_owned()));
+            problems.push(FieldProblem::new(key.clone(), reason.to_owned()).of_config());
         }
     }
     problems
@@ -195,7 +195,7 @@ pub fn take_misplaced_secrets(settings: &mut Settings) -> Vec<FieldProblem> {
     };
     let misplaced = settings.extract_if(.., |key, text| millrace_secrets::has_references(text) && is_shown(key));
     let reason = "cannot refer to a secret, because its value is shown; only the settings of a plugin can";
-    misplaced.map(|(field, _)| FieldProblem::new(field, reason.to_owned())).collect()
+    misplaced.map(|(field, _)| FieldProblem::new(field, reason.to_owned()).of_config()).collect()
 }
 
 /// Returns true if a setting that nobody defines may have a password. Configs for Kafka Connect have some in `sasl.jaas.config`, in
@@ -250,7 +250,7 @@ pub fn keep_hidden(settings: &mut Settings, before: Option<&ConnectorSpec>) -> V
     let is_new = |key: &String, text| before.is_none_or(|it| it.settings.get(key) != Some(text));
     for (key, _) in settings.iter().filter(|(key, text)| text.contains(HIDDEN) && is_new(key, text)) {
         let reason = format!("{HIDDEN} stands for a secret that is not shown; give the value itself");
-        problems.push(FieldProblem::new(key.clone(), reason));
+        problems.push(FieldProblem::new(key.clone(), reason).of_config());
     }
     problems
 }
@@ -271,7 +271,7 @@ fn restore_hidden(settings: &mut Settings, before: &ConnectorSpec) -> Vec<FieldP
         // A header goes wherever the URL leads.
         let is_header = !before.passwords.contains(&field) && field.to_lowercase().contains("header");
         let changed = changed.iter().find(|key| guards(key) || is_header && directs(key, before))?;
-        Some(FieldProblem::new(field, format!("give the hidden value again, because {changed} changes")))
+        Some(FieldProblem::new(field, format!("give the hidden value again, because {changed} changes")).of_config())
     };
     restored.into_iter().filter_map(problem).collect()
 }

@@ -146,7 +146,7 @@ impl<'a> Reader<'a> {
     }
 
     fn complain(&mut self, key: &str, reason: impl ToString) {
-        self.problems.push(FieldProblem::new(key.to_owned(), reason.to_string()));
+        self.problems.push(FieldProblem::new(key.to_owned(), reason.to_string()).of_config());
     }
 
     /// Returns a setting. An empty one counts as missing.

@@ -127,7 +127,7 @@ pub fn unlisted_transforms(settings: &Settings) -> Vec<FieldProblem> {
                 "{list} does not list {name}, so it would have no effect; add it there, or remove {list}.{name}.*"
             );
             if problems.last().is_none_or(|last| last.reason != reason) {
-                problems.push(FieldProblem::new(key.clone(), reason));
+                problems.push(FieldProblem::new(key.clone(), reason).of_config());
             }
         }
     }

@@ -1,5 +1,8 @@
 //! The settings of a connector, as `wit/connector.wit` defines them.
 
+use millrace_model::Message;
+use std::fmt;
+
 /// The type of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
@@ -48,18 +51,42 @@ pub struct FieldProblem {
     pub is_missing: bool,
     /// The part of the reason that a transform or a predicate has written, if that refuses its config.
     pub of_plugin: Option<Box<str>>,
+    /// Whether the broker has found it in the config alone. The text then names no topic that the config does not name.
+    pub is_of_config: bool,
 }
 
 impl FieldProblem {
     /// Returns the problem of a setting whose value is refused.
     pub const fn new(field: String, reason: String) -> Self {
-        Self { field, reason, is_missing: false, of_plugin: None }
+        Self { field, reason, is_missing: false, of_plugin: None, is_of_config: false }
+    }
+
+    /// Marks it as a problem that the broker has found in the config alone.
+    #[must_use]
+    pub const fn of_config(mut self) -> Self {
+        self.is_of_config = true;
+        self
+    }
+
+    /// Returns the reason as a message.
+    pub fn message(&self) -> Message {
+        self.marked(self.reason.clone())
+    }
+
+    fn marked(&self, text: String) -> Message {
+        if self.is_of_config { Message::own(text) } else { text.into() }
     }
 
     /// Returns the problem of a required setting without a value.
     pub fn missing(field: &str) -> Self {
         // These are the words of Kafka, for which scripts may look.
         let reason = format!("Missing required configuration \"{field}\" which has no default value.");
-        Self { field: field.to_owned(), reason, is_missing: true, of_plugin: None }
+        Self { field: field.to_owned(), reason, is_missing: true, of_plugin: None, is_of_config: true }
+    }
+}
+
+impl fmt::Display for FieldProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.marked(format!("{}: {}", self.field, self.reason)))
     }
 }

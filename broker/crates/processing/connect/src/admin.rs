@@ -17,7 +17,7 @@ use millrace_metadata::{
     ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, INBOXES, Image, RunId, RunState,
     Settings, TargetState,
 };
-use millrace_model::{LeaderEpoch, PartitionId};
+use millrace_model::{LeaderEpoch, Message, PartitionId, message};
 use millrace_plugin_host::connector::SourceOffset;
 use millrace_plugin_types::ConnectorOffset;
 use millrace_protocol::messages::OffsetDeleteRequest;
@@ -69,8 +69,8 @@ impl Connectors {
                 }
                 Err(ProposeError::Refused(ApplyError::UnknownConnector { name })) => Err(ConnectError::Unknown(name)),
                 Err(ProposeError::Refused(ApplyError::ConnectorExists { name })) => Err(ConnectError::Exists(name)),
-                Err(ProposeError::Refused(error)) => Err(ConnectError::Request(error.to_string())),
-                Err(error) => Err(ConnectError::Unavailable(error.to_string())),
+                Err(ProposeError::Refused(error)) => Err(ConnectError::Request(Message::of(&error))),
+                Err(error) => Err(ConnectError::Unavailable(Message::of(&error))),
             }
         })
     }
@@ -253,7 +253,7 @@ impl Connectors {
             let Some(topic) = image.topic(name).map(|topic| image.source(topic)) else { continue };
             let end = self.io.client.offset(topic, PartitionId::new(*partition), OffsetSpec::HighWatermark).await?;
             if *offset > end.get() {
-                return Err(ConnectError::Request(format!(
+                return Err(ConnectError::Request(message!(
                     "{name}-{partition} ends at {end}, before the offset {offset}"
                 )));
             }
@@ -283,7 +283,8 @@ impl Connectors {
 
 /// Reads an offset of a sink. It is -1 if it is to be deleted. The errors have the words of Kafka Connect.
 fn sink_offset(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset, ConnectError> {
-    let invalid = |reason: &str| ConnectError::Request(reason.to_owned());
+    // The reasons quote only the request.
+    let invalid = |reason: &str| ConnectError::Request(Message::own(reason.to_owned()));
     let number = |what: &str, title: &str, value: &Value| {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         text.parse::<i64>().map_err(|_| {

@@ -18,6 +18,7 @@ use millrace_connector_config::{
     may_have_password, take_misplaced_secrets, unlisted_transforms,
 };
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, PluginReference, Settings};
+use millrace_model::message;
 use millrace_plugin_host::{Interfaces, Kind};
 use millrace_plugin_types::{Field, FieldProblem, FieldType};
 use millrace_plugins::{ConnectorDescription, connector_subject};
@@ -47,7 +48,7 @@ pub struct Checked {
 fn unknown_providers(settings: &Settings, before: Option<&ConnectorSpec>) -> Vec<FieldProblem> {
     let is_stored = |key: &String, text: &String| before.is_some_and(|spec| spec.settings.get(key) == Some(text));
     let new = settings.iter().filter(|(key, text)| has_unknown_provider(text) && !is_stored(key, text));
-    new.map(|(key, _)| problem(key, UNKNOWN_PROVIDER)).collect()
+    new.map(|(key, _)| problem(key, UNKNOWN_PROVIDER).of_config()).collect()
 }
 
 /// Returns the plugin of a config, whose secrets `resolved` has. One that is pushed under the name of a native connector does not take over its secrets.
@@ -85,7 +86,7 @@ impl Connectors {
     /// Fails if there is no such plugin, if it is no connector, or if it does not start.
     pub fn describe<'a>(&'a self, image: &'a Image, class: &'a str) -> BoxFuture<'a, Result<Described, ConnectError>> {
         Box::pin(async move {
-            let plugin = find_plugin(image, class).map_err(|error| ConnectError::Request(error.to_string()))?;
+            let plugin = find_plugin(image, class)?;
             Ok(classes::of(&plugin).describe(self, plugin, Vec::new(), None).await?.0)
         })
     }
@@ -102,18 +103,17 @@ impl Connectors {
     ) -> BoxFuture<'a, Result<Checked, ConnectError>> {
         Box::pin(async move {
             if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
-                return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
+                return Err(ConnectError::Request(message!("the config of a connector may have {CONFIG_BYTES} bytes")));
             }
             self.io.authorizer.require(image, caller, &rights::of_settings(&stored))?;
             let mut resolvable = stored.clone();
             let misplaced = take_misplaced_secrets(&mut resolvable);
             let mut config = resolve(&self.io, &self.plugins, &resolvable).await?;
-            let plugin = plugin_of(image, &stored, &config.settings)
-                .map_err(|error| ConnectError::Request(error.to_string()))?;
+            let plugin = plugin_of(image, &stored, &config.settings)?;
             let class = classes::of(&plugin);
             let described = self.plugins.describe_connector(&plugin, &mut config).await;
             let ConnectorDescription { needs, ignored } =
-                described.map_err(|failure| ConnectError::Request(format!("{plugin}: {failure}")))?;
+                described.map_err(|failure| ConnectError::Request(message!("{plugin}: {failure}")))?;
             let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
             let usable = is_resolved.then_some((&stored, &config.settings));
             let (Described { plugin, kind, fields }, of_plugin) =
@@ -125,17 +125,18 @@ impl Connectors {
                 refused.extend(absent_grants(needs.as_deref().unwrap_or_default(), &stored));
             }
             let too_old = format!("{plugin} would ignore this key; remove it, or use the newest version of the plugin");
-            refused.extend(ignored.iter().map(|key| problem(key, &too_old)));
+            refused.extend(ignored.iter().map(|key| problem(key, &too_old).of_config()));
             refused.retain(|refusal| of_node.iter().all(|it| it.field != refusal.field));
             let (common, mut problems) = ConnectorSettings::of(kind, &config);
             let name = stored.get("name").map_or("", String::as_str);
-            problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
-            problems.extend(self.check_placement(image, &common));
+            problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason).of_config()));
+            problems.extend(self.check_placement(image, &common).map(FieldProblem::of_config));
             // Another node has other directories and secrets. It reports their problems when it starts a task.
             let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
             let has_grants = of_node.iter().all(|it| it.field != "grants.network");
             if has_grants && is_here {
-                problems.extend(self.schemas.missing_grant(image, &common, &grants.network));
+                problems
+                    .extend(self.schemas.missing_grant(image, &common, &grants.network).map(FieldProblem::of_config));
             }
             problems.extend(of_node.into_iter().filter(|_| is_here));
             problems.extend(of_plugin);
@@ -148,8 +149,8 @@ impl Connectors {
                 && problems.is_empty()
                 && !["topic", "topic.prefix"].iter().any(|key| settings.contains_key(*key))
             {
-                problems
-                    .push(problem("topic", "missing: a source needs topic or topic.prefix, and can write only there"));
+                let reason = "missing: a source needs topic or topic.prefix, and can write only there";
+                problems.push(problem("topic", reason).of_config());
             }
             let transforms = self.check_transforms(image, name, (&stored, &common), &mut problems).await;
             let all: Vec<_> = common_fields(kind).into_iter().chain(fields.clone()).collect();
@@ -158,7 +159,9 @@ impl Connectors {
                     || kind == ConnectorKind::Source && (key == "topic.prefix" || is_of_creation_group(&stored, key))
             };
             let unsupported = origins.iter().filter(|(key, _)| settings.contains_key(*key) && !is_known(key));
-            refused.extend(unsupported.map(|(key, origin)| problem(origin, format!("{plugin} has no setting {key}"))));
+            refused.extend(
+                unsupported.map(|(key, origin)| problem(origin, format!("{plugin} has no setting {key}")).of_config()),
+            );
             problems.iter_mut().for_each(|it| it.field = origins.get(&it.field).unwrap_or(&it.field).clone());
             problems.retain(|problem| refused.iter().all(|it| it.field != problem.field));
             let before = image.connector(name).map(|connector| &*connector.spec);

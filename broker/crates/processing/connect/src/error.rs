@@ -1,9 +1,9 @@
 //! The errors of requests about connectors, and those of their tasks.
 
-use itertools::Itertools as _;
 use millrace_access::Denied;
 use millrace_client::ClientError;
-use millrace_model::Offset;
+use millrace_config::component::MissingPlugin;
+use millrace_model::{Message, Offset, own_words};
 use millrace_plugin_host::connector::Failure;
 use millrace_plugin_types::FieldProblem;
 use millrace_topic_io::TopicError;
@@ -21,6 +21,7 @@ pub enum ReadSecretError {
 }
 
 /// The reason why a request about connectors failed.
+#[own_words]
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// There is no connector with this name.
@@ -36,36 +37,43 @@ pub enum ConnectError {
     #[error(transparent)]
     Forbidden(#[from] Denied),
     /// Settings are refused.
-    #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).join("; "))]
+    #[error("{}", Message::join(.0, "; "))]
     Config(Vec<FieldProblem>),
     /// Offsets can be changed only while the connector is stopped.
     #[error("the connector {0} must be stopped before its offsets can be changed")]
     NotStopped(String),
     /// The request is invalid in another way, or its plugin does not exist, is no connector or does not start.
     #[error("{0}")]
-    Request(String),
+    Request(Message),
     /// The cluster cannot do it now.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
+}
+
+impl From<MissingPlugin> for ConnectError {
+    fn from(error: MissingPlugin) -> Self {
+        // It has only the class of the request and the names of plugins.
+        Self::Request(Message::own(error.to_string()))
+    }
 }
 
 impl From<Failure> for ConnectError {
     fn from(Failure { reason, retriable, .. }: Failure) -> Self {
-        if retriable { Self::Unavailable(reason) } else { Self::Request(reason) }
+        if retriable { Self::Unavailable(reason.into()) } else { Self::Request(reason.into()) }
     }
 }
 
 impl From<ClientError> for ConnectError {
     fn from(error: ClientError) -> Self {
-        Self::Unavailable(error.to_string())
+        Self::Unavailable(Message::of(&error))
     }
 }
 
 impl From<TopicError> for ConnectError {
     fn from(error: TopicError) -> Self {
         match error {
-            TopicError::Refused(reason) => Self::Request(reason),
-            error => Self::Unavailable(error.to_string()),
+            TopicError::Refused(reason) => Self::Request(reason.into()),
+            error => Self::Unavailable(Message::of(&error)),
         }
     }
 }

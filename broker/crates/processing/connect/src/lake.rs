@@ -7,7 +7,7 @@ use millrace_iceberg::Environment;
 use millrace_iceberg_catalog::{Catalog, CatalogSettings, Reach, Seams, warehouse_in};
 use millrace_iceberg_records::ColumnParser;
 use millrace_metadata::{Connector, ConnectorSpec};
-use millrace_model::lock;
+use millrace_model::{Message, lock};
 use millrace_plugin_host::connector::Failure;
 use millrace_secrets::without;
 use millrace_storage::io::Disk;
@@ -48,9 +48,16 @@ pub(crate) struct OpenCatalog {
 
 impl OpenCatalog {
     /// Returns an error without the secrets of the connector.
-    pub fn shown(&self, error: &dyn std::fmt::Display) -> String {
-        without(&self.secrets, &error.to_string())
+    pub fn shown(&self, error: &dyn std::fmt::Display) -> Message {
+        without_secrets(&self.secrets, error)
     }
+}
+
+/// Returns the text of an error without the secrets of a config. If it has one, all of the text becomes an operand.
+pub(crate) fn without_secrets(secrets: &[String], error: &dyn std::fmt::Display) -> Message {
+    let message = Message::of(error);
+    let shown = without(secrets, &message);
+    if message == shown { message } else { shown.into() }
 }
 
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use millrace_config::client::problem;
 use millrace_connector_config::{CLASS, ConnectorSettings, Resolved, check_types, for_plugin};
 use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
+use millrace_model::message;
 use millrace_plugin_host::Direction;
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure, TaskSetup};
 use millrace_plugin_types::FieldProblem;
@@ -40,10 +41,10 @@ impl ConnectorClass for WasmConnector {
         config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
         Box::pin(async move {
-            let refused = |reason: &dyn Display| ConnectError::Request(format!("{plugin}: {reason}"));
+            let refused = |reason: &dyn Display| ConnectError::Request(message!("{plugin}: {reason}"));
             let compiled = node.plugins.components().plugin(plugin.hash).await.map_err(|error| refused(&error))?;
             let direction =
-                compiled.direction().ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
+                compiled.direction().ok_or_else(|| refused(&message!("this plugin is neither a source nor a sink")))?;
             // This instance is only asked about settings.
             let started = node.plugins.connect_without_grants(&plugin, plugin.hash, secrets).await;
             let mut instance = started.map_err(|error| refused(&error))?;

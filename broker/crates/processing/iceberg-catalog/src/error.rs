@@ -2,9 +2,11 @@
 
 use millrace_bucket::{Operation, StoreError};
 use millrace_iceberg_format::FormatError;
+use millrace_model::own_words;
 use thiserror::Error;
 
 /// Why a request to a catalog or a store has failed.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CatalogError {
     /// The catalog or the store cannot be reached, is slow or throttles.

@@ -19,7 +19,7 @@ use crate::{Progress, TableError, history};
 use futures::future::BoxFuture;
 use millrace_iceberg_catalog::{CommitError, LoadedTable};
 use millrace_iceberg_format::{Commit, TableMetadata, Update};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ pub enum Subject {
 pub fn commit_error(error: CommitError) -> TableError {
     match error {
         CommitError::Failed(error) => error.into(),
-        error => TableError::Unavailable(format!("the catalog has not confirmed a commit: {error}")),
+        error => TableError::Unavailable(message!("the catalog has not confirmed a commit: {error}")),
     }
 }
 
@@ -108,7 +108,7 @@ impl Writer {
                     return Ok(());
                 }
             }
-            Err(TableError::Unavailable(format!("other engines have overtaken a commit {MOST_CONFLICTS} times")))
+            Err(TableError::Unavailable(message!("other engines have overtaken a commit {MOST_CONFLICTS} times")))
         })
     }
 
@@ -163,7 +163,7 @@ impl Writer {
             last_erasure: if erases { Some(snapshot.sequence_number) } else { last.and_then(|it| it.last_erasure) },
         };
         if edit.is_replacement && checkpoint.rows != self.contents.rows() {
-            return Err(TableError::Invalid("a rewrite of files would change the number of rows".to_owned()));
+            return Err(TableError::Invalid("a rewrite of files would change the number of rows".into()));
         }
         let mut updates = [checkpoint.to_property()].into_map();
         snapshot.summary.extend(updates.clone());
@@ -185,7 +185,7 @@ impl Writer {
                 let error = match self.catalog.commit(&self.table, attempt.request.clone()).await {
                     Ok(table) => {
                         self.observe(table).await?;
-                        TableError::Invalid("the catalog has confirmed a commit, but has not applied it".to_owned())
+                        TableError::Invalid("the catalog has confirmed a commit, but has not applied it".into())
                     }
                     Err(error) => {
                         self.refresh().await?;
@@ -267,14 +267,14 @@ impl Writer {
             // The staged files and the caller's rows are those of the former layout.
             self.is_intact = false;
             let reason = "another engine has changed the schema or the partitioning, so the table is loaded again";
-            return Err(TableError::Unavailable(reason.to_owned()));
+            return Err(TableError::Unavailable(reason.into()));
         }
         // The staged files can have ids that a change has taken, even if it was undone.
         let has_taken_ids = old.current_schema_id == schema_id && old.last_column_id != new.last_column_id
             || old.default_spec_id == spec_id && old.partition_specs.len() < new.partition_specs.len();
         if has_taken_ids || new.location != old.location {
             self.is_intact = false;
-            return Err(TableError::Unavailable("the table has a new location, or new ids of fields".to_owned()));
+            return Err(TableError::Unavailable("the table has a new location, or new ids of fields".into()));
         }
         if new.current_snapshot_id != self.contents.snapshot {
             self.checkpoint.iter().try_for_each(|it| history::check_snapshots(new, it))?;

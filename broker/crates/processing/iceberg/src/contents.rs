@@ -11,7 +11,7 @@ use futures::StreamExt;
 use millrace_iceberg_format::{
     Content, DataFile, FieldId, Partition, SnapshotId, TableMetadata, position_delete_schema,
 };
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -164,7 +164,7 @@ impl Contents {
     fn refuse_equality_deletes(&self) -> Result<()> {
         let oldest = self.of(Content::Data).map(|it| it.sequence).min().unwrap_or(i64::MAX);
         self.of(Content::EqualityDeletes).find(|it| it.sequence > oldest).map_or(Ok(()), |file| {
-            Err(TableError::Invalid(format!(
+            Err(TableError::Invalid(message!(
                 "another engine has written the equality deletes {:.1000}. Let it rewrite all data files of the table",
                 file.path
             )))

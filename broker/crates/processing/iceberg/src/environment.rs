@@ -73,7 +73,7 @@ impl Environment {
 }
 
 pub(crate) fn interrupted() -> TableError {
-    TableError::Unavailable("the work on the table was interrupted".to_owned())
+    TableError::Unavailable("the work on the table was interrupted".into())
 }
 
 /// A task that ends with its writer.

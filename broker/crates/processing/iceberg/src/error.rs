@@ -3,16 +3,18 @@
 use crate::Progress;
 use millrace_iceberg_catalog::CatalogError;
 use millrace_iceberg_format::FormatError;
+use millrace_model::{Message, message, own_words};
 use thiserror::Error;
 
 pub(crate) type Result<T, E = TableError> = std::result::Result<T, E>;
 
 /// Why a table cannot be written. The texts do not name the table.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TableError {
     /// The catalog, the store or the disk fails, and may work later.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
     /// Another task of the same connector has committed. The task that is not fenced opens the table again.
     #[error("another task of the connector has committed to the table")]
     Superseded,
@@ -33,10 +35,10 @@ pub enum TableError {
     RolledBack(Option<Box<Progress>>),
     /// Somebody else has changed the rows, the schema or the partitioning.
     #[error("the table was altered: {0}")]
-    Altered(String),
+    Altered(Message),
     /// The table, a file or a change cannot be used, and another attempt would not help.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Message),
 }
 
 impl TableError {
@@ -50,24 +52,24 @@ impl From<CatalogError> for TableError {
     fn from(error: CatalogError) -> Self {
         // A file is missing if another engine has expired the snapshot that is being read.
         let can_pass = error.is_outage() || matches!(error, CatalogError::Missing(_));
-        if can_pass { Self::Unavailable(error.to_string()) } else { Self::Invalid(error.to_string()) }
+        if can_pass { Self::Unavailable(Message::of(&error)) } else { Self::Invalid(Message::of(&error)) }
     }
 }
 
 impl From<FormatError> for TableError {
     fn from(error: FormatError) -> Self {
-        Self::Invalid(error.to_string())
+        Self::Invalid(Message::of(&error))
     }
 }
 
 impl From<std::io::Error> for TableError {
     fn from(error: std::io::Error) -> Self {
-        Self::Unavailable(format!("the index of keys in the node's data directory has failed: {error}"))
+        Self::Unavailable(message!("the index of keys in the node's data directory has failed: {error}"))
     }
 }
 
 pub(crate) fn unreadable(path: &str, reason: &dyn std::fmt::Display) -> TableError {
-    TableError::Invalid(format!("cannot read {path:.1000}: {reason}"))
+    TableError::Invalid(message!("cannot read {path:.1000}: {reason}"))
 }
 
 /// A change that keeps values of a row which the table lacks.
@@ -83,13 +85,13 @@ pub struct RefusedChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     /// What has happened. It does not name the table.
-    pub cause: String,
+    pub cause: Message,
     /// What the operator can do.
-    pub next_step: String,
+    pub next_step: Message,
 }
 
 impl Warning {
-    pub(crate) fn new(cause: String, next_step: &str) -> Self {
-        Self { cause, next_step: next_step.to_owned() }
+    pub(crate) fn new(cause: impl Into<Message>, next_step: impl Into<Message>) -> Self {
+        Self { cause: cause.into(), next_step: next_step.into() }
     }
 }

@@ -4,7 +4,7 @@ use crate::error::Result;
 use crate::progress::{Checkpoint, KEY};
 use crate::{TableError, TableOptions};
 use millrace_iceberg_format::{Field, FieldId, Schema, TableMetadata};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 
 /// Returns the newest checkpoint. The property survives an expiry and a rollback, and the summary survives the removal
 /// of the property.
@@ -51,7 +51,7 @@ pub fn check_snapshots(table: &TableMetadata, checkpoint: &Checkpoint) -> Result
     }
     match foreign {
         _ if is_behind => Err(TableError::RolledBack(None)),
-        Some((id, operation)) => Err(TableError::Altered(format!(
+        Some((id, operation)) => Err(TableError::Altered(message!(
             "another writer has changed its rows in the snapshot {id}, with the operation `{operation:.20}`"
         ))),
         None => Ok(()),
@@ -63,7 +63,7 @@ pub fn check_rows(rows: u64, checkpoint: &Checkpoint) -> Result<()> {
     if rows == checkpoint.rows {
         return Ok(());
     }
-    Err(TableError::Altered(format!("it has {rows} rows, but the connector has left it with {}", checkpoint.rows)))
+    Err(TableError::Altered(message!("it has {rows} rows, but the connector has left it with {}", checkpoint.rows)))
 }
 
 /// Fails if the table has changed since this schema and this partition spec in a way that a writer cannot follow.
@@ -71,12 +71,12 @@ pub fn check_layout(table: &TableMetadata, (schema_id, spec_id): (i32, i32), opt
     if table.current_schema_id != schema_id {
         let known = table.schemas.iter().find(|it| it.schema_id == schema_id);
         let harm = known.map_or_else(|| Some("it has another schema".to_owned()), |known| harm(known, table.schema()));
-        harm.map_or(Ok(()), |harm| Err(TableError::Altered(harm)))?;
+        harm.map_or(Ok(()), |harm| Err(TableError::Altered(harm.into())))?;
     }
     // The writer would change it back.
     if table.default_spec_id != spec_id && options.partition_by.is_some() {
         let terms = Vec::from_iter(table.default_spec().terms(table.schema()).iter().map(ToString::to_string));
-        return Err(TableError::Altered(format!("its partitioning was changed to `{}`", terms.join(", "))));
+        return Err(TableError::Altered(message!("its partitioning was changed to `{}`", terms.join(", "))));
     }
     Ok(())
 }

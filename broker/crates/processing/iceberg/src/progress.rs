@@ -2,7 +2,7 @@
 
 use crate::TableError;
 use millrace_iceberg_format::SnapshotId;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, message};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,7 +110,7 @@ impl Progress {
         for (stored, next) in self.topics.iter().filter_map(|(id, stored)| Some((stored, next.topics.get(id)?))) {
             for (partition, (end, _)) in &stored.partitions {
                 if next.partitions.get(partition).is_none_or(|(offset, _)| offset < end) {
-                    return Err(TableError::Invalid(format!(
+                    return Err(TableError::Invalid(message!(
                         "the table has {}-{partition} up to offset {end}, and a commit must not go back",
                         stored.name
                     )));
@@ -149,11 +149,11 @@ impl Checkpoint {
         }
         let Some(text) = properties.get(KEY) else { return Ok(None) };
         let damaged = |error: serde_json::Error| {
-            TableError::Altered(format!("its property {KEY} is damaged at character {}", error.column()))
+            TableError::Altered(message!("its property {KEY} is damaged at character {}", error.column()))
         };
         match serde_json::from_str::<Versioned>(text).map_err(damaged)?.version {
             VERSION => serde_json::from_str(text).map(Some).map_err(damaged),
-            version => Err(TableError::Invalid(format!(
+            version => Err(TableError::Invalid(message!(
                 "a later release has written the table, with version {version} of {KEY}. Upgrade this node"
             ))),
         }

@@ -2,6 +2,7 @@
 
 use crate::Warning;
 use millrace_iceberg_format::{FieldId, Metrics, TableMetadata, Type};
+use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 
 /// The Parquet writer cuts the bounds of strings and bytes to this length.
@@ -24,9 +25,9 @@ pub fn ignored_property(name: &str, value: &str) -> Option<&'static str> {
 /// Returns a warning if a table wants its files outside of its location.
 pub fn misplacement(table: &TableMetadata) -> Option<Warning> {
     let is_elsewhere = |name: &&str| table.properties.get(*name).is_some_and(|it| !it.starts_with(&table.location));
-    let name = FOLDERS.into_iter().find(is_elsewhere)?;
+    let name = Message::from(FOLDERS.into_iter().find(is_elsewhere)?);
     let cause =
-        format!("the table has the property {name}, but the sink writes and removes files only in its location");
+        message!("the table has the property {name}, but the sink writes and removes files only in its location");
     Some(Warning::new(cause, "remove the property"))
 }
 
@@ -41,7 +42,10 @@ pub fn removal_ban(table: &TableMetadata) -> Option<Warning> {
         table.properties.get("gc.enabled").filter(|it| !it.eq_ignore_ascii_case("true"))?;
         ("the table has the property gc.enabled=false", "remove the property, unless another table shares the files")
     };
-    Some(Warning::new(format!("{cause}, so no snapshot expires and no deleted row is erased"), next_step))
+    Some(Warning::new(
+        message!("{}, so no snapshot expires and no deleted row is erased", Message::from(cause)),
+        next_step,
+    ))
 }
 
 /// The statistics that `write.metadata.metrics.*` keeps out of the manifests.

@@ -5,7 +5,7 @@ use crate::contents::LiveFile;
 use crate::positions::FileId;
 use crate::writer::Writer;
 use millrace_iceberg_format::{Literal, PartitionField, PartitionTerm};
-use millrace_model::millis;
+use millrace_model::{message, millis};
 
 impl Writer {
     /// Returns the files of the periods that have ended [`expire_after`](crate::TableOptions::expire_after) ago.
@@ -30,7 +30,7 @@ impl Writer {
         let rows: u64 = self.contents.files.values().map(AsRef::as_ref).filter(is_timeless).map(|it| it.rows).sum();
         (rows > 0).then(|| {
             Warning::new(
-                format!(
+                message!(
                     "{rows} of its rows never expire, because `{column:.300}` is null or their files are not partitioned by it"
                 ),
                 "let another engine rewrite the files with the present partitioning, or write to a new table",

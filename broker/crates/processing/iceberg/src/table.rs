@@ -256,7 +256,7 @@ impl Table {
             let is_stale = self.outage_since.is_some_and(|it| now.since(it) > LONGEST_OUTAGE_MS);
             let work = Box::pin(async move {
                 if is_stale {
-                    let error = TableError::Unavailable("the catalog or the store has failed for an hour".to_owned());
+                    let error = TableError::Unavailable("the catalog or the store has failed for an hour".into());
                     return (Err(error.clone()), Err(error));
                 }
                 let can_repeat = matches!(call, Call::Commit(_));
@@ -277,7 +277,7 @@ impl Table {
 }
 
 fn no_schema() -> TableError {
-    TableError::Invalid("rows were written before their schema".to_owned())
+    TableError::Invalid("rows were written before their schema".into())
 }
 
 const fn adds_row(operation: &Operation) -> bool {

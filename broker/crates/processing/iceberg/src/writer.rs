@@ -13,7 +13,7 @@ use crate::storage::{Storage, patiently};
 use crate::{Environment, RefusedChange, TableError, TableOptions, history};
 use millrace_iceberg_catalog::{Catalog, LoadedTable, NewTable, TableName};
 use millrace_iceberg_format::{Changes, Operation, PartitionSpec, PartitionTerm, Rows, Schema, TableMetadata};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -56,13 +56,13 @@ async fn create(
 ) -> Result<LoadedTable> {
     let terms = PartitionTerm::parse_list(options.partition_by.as_deref().unwrap_or_default())?;
     if options.properties.contains_key(KEY) {
-        return Err(TableError::Invalid(format!("only the connector can set the property {KEY}")));
+        return Err(TableError::Invalid(message!("only the connector can set the property {KEY}")));
     }
     let new = NewTable { spec: PartitionSpec::new(&terms, &schema)?, schema, properties: options.properties.clone() };
     let table = patiently(&|| catalog.create(name, new.clone())).await?;
     history::check_checkpoint(None, history::last_checkpoint(&table.metadata)?.as_ref())?;
     match history::difference(&new.schema, table.metadata.schema()) {
-        Some(difference) => Err(TableError::Unavailable(format!("the new table has another schema: {difference}"))),
+        Some(difference) => Err(TableError::Unavailable(message!("the new table has another schema: {difference}"))),
         None => Ok(table),
     }
 }
@@ -142,7 +142,7 @@ impl Writer {
         }
         if schema.identifier_field_ids.iter().into_set() != self.staged.schema.identifier_field_ids.iter().into_set() {
             if !self.is_empty() {
-                return Err(TableError::Invalid("the identifier fields of a table with rows cannot change".to_owned()));
+                return Err(TableError::Invalid("the identifier fields of a table with rows cannot change".into()));
             }
             self.index = Index::new(&self.storage.environment, &schema);
             self.is_keyed = None;
@@ -162,7 +162,7 @@ impl Writer {
         let sources = specs.flat_map(|spec| &spec.fields).map(|it| it.source_id);
         let mut dropped = sources.filter(|id| schema.field(*id).is_none());
         let Some(name) = dropped.find_map(|id| self.staged.schema.name_of(id)) else { return Ok(()) };
-        Err(TableError::Invalid(format!(
+        Err(TableError::Invalid(message!(
             "the source has dropped or converted the column `{name:.300}`, by which the table is partitioned; set \
              allow.removed.fields to keep it, or write to a new table"
         )))
@@ -231,7 +231,7 @@ impl Writer {
     /// Prepares for the first row. The partitioning waits for it, because it can name a column that this row brings.
     async fn begin(&mut self, is_keyed: bool) -> Result<()> {
         if self.is_keyed.replace(is_keyed).is_some() {
-            return Err(TableError::Invalid("a table cannot take both appends and upserts".to_owned()));
+            return Err(TableError::Invalid("a table cannot take both appends and upserts".into()));
         }
         self.set_layout(self.staged.schema.clone()).await
     }

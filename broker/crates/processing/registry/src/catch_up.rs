@@ -42,7 +42,7 @@ impl CatchUp {
         match last.is_some_and(|barrier| barrier.has_passed) {
             true => Ok(()),
             false => Err(RegistryError::Unavailable(
-                "this node reaches no controller, so it may not know the newest schemas; try again".to_owned(),
+                "this node reaches no controller, so it may not know the newest schemas; try again".into(),
             )),
         }
     }

@@ -13,6 +13,7 @@ use millrace_metadata::schemas::{
     Mode, NewVersion, SchemaChange, SchemaRefusal, StoredSchema, SubjectConfig, Version, context_scope, qualify, split,
 };
 use millrace_metadata::{ApplyError, Command, Image, Response};
+use millrace_model::message;
 use millrace_schema::{Kin, Subject};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,7 @@ fn stored(NewVersion { subject, definition, guid, time, .. }: NewVersion, id: i3
 }
 
 fn unexpected(response: &Response) -> RegistryError {
-    RegistryError::Unavailable(format!("the controller has answered with {response:?}"))
+    RegistryError::Unavailable(message!("the controller has answered with {response:?}"))
 }
 
 impl Registry {
@@ -186,7 +187,7 @@ impl Registry {
         let (kin, node) = (Kin { versions, deleted, ..Kin::default() }, Caller::Node(self.0.cluster.node_id()));
         let field = self.run(Lane::Checks, (Arc::clone(&image), &node), move |_| Ok(kin.field_linked_by(id))).await?;
         field.map_or(Ok(()), |field| {
-            Err(RegistryError::NotPermitted(format!(
+            Err(RegistryError::NotPermitted(message!(
                 "the field {field:.300} has a tag only because version {number} links its old and its new name, so it would no \
                  longer be hidden; first register a version that tags it, or delete the versions that have the tag"
             )))

@@ -4,7 +4,7 @@ use crate::contract::property;
 use crate::{Parser, RegistryError};
 use itertools::Itertools as _;
 use millrace_metadata::schemas::{Compatibility, Definition, Schemas, SubjectConfig, Version};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message, message};
 use millrace_schema::{Incompatibility, Schema, Type};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,12 +33,18 @@ pub struct Conflict {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the schema is incompatible with ")?;
-        self.version.iter().try_for_each(|version| write!(f, "version {} of ", version.number))?;
-        write!(f, "the subject {:?}, whose level is {}: ", self.subject, self.level.name())?;
+        let version =
+            self.version.as_ref().map(|version| message!("version {} of ", version.number)).unwrap_or_default();
         let backward = self.backward.iter().map(|it| format!("with the new schema as the reader: {}", it.description));
         let forward = self.forward.iter().map(|it| format!("with the old schema as the reader: {}", it.description));
-        f.write_str(&self.reserved.iter().cloned().chain(backward).chain(forward).take(10).join("; "))
+        // The reasons quote only the schemas.
+        let reasons = Message::own(self.reserved.iter().cloned().chain(backward).chain(forward).take(10).join("; "));
+        let message = message!(
+            "the schema is incompatible with {version}the subject {:?}, whose level is {}: {reasons}",
+            self.subject,
+            self.level.name()
+        );
+        write!(f, "{message}")
     }
 }
 

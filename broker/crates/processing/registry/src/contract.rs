@@ -3,7 +3,7 @@
 use crate::RegistryError;
 use md5::{Digest, Md5};
 use millrace_metadata::schemas::{DataRule, Definition, RuleSet, SchemaMetadata, SubjectConfig, Version};
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, Message};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
@@ -88,7 +88,8 @@ fn merge_rules(lower: RuleSet, upper: RuleSet) -> RuleSet {
 /// Fills in the defaults of rules, and refuses those that no client could run.
 pub(crate) fn complete(rules: &mut RuleSet) -> Result<(), RegistryError> {
     const OF_VALUES: [&str; 3] = ["WRITE", "READ", "WRITEREAD"];
-    let invalid = |reason: &str| Err(RegistryError::InvalidRules(reason.to_owned()));
+    // The reasons quote only the rules.
+    let invalid = |reason: &str| Err(RegistryError::InvalidRules(Message::own(reason.to_owned())));
     match rules.enable_at.as_deref() {
         None | Some("ALL" | "CLIENT" | "GATEWAY" | "NONE") => {}
         Some("SERVER") => {

@@ -5,10 +5,12 @@ use millrace_access::Denied;
 use millrace_cluster::ProposeError;
 use millrace_metadata::ApplyError;
 use millrace_metadata::schemas::SchemaRefusal;
+use millrace_model::{Message, message, own_words};
 use millrace_schema::{CatalogError, SchemaError};
 use thiserror::Error;
 
 /// The reason why an operation of the registry has failed.
+#[own_words]
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RegistryError {
     /// The caller lacks a right.
@@ -30,7 +32,7 @@ pub enum RegistryError {
     #[error("Subject '{0}' does not have subject-level mode configured")]
     NoMode(String),
     /// The name of a subject is not valid.
-    #[error("the subject {subject:?} is not valid: {reason}")]
+    #[error("the subject {subject:?} is not valid: {}", Message::from(*reason))]
     InvalidSubject {
         /// The beginning of the name.
         subject: String,
@@ -42,19 +44,19 @@ pub enum RegistryError {
     InvalidSchema(SchemaError),
     /// A rule set is not valid.
     #[error("the rule set is not valid: {0}")]
-    InvalidRules(String),
+    InvalidRules(Message),
     /// A schema or a config is too large.
     #[error("{0}")]
-    TooLarge(String),
+    TooLarge(Message),
     /// The schema does not agree with an earlier version.
     #[error("{0}")]
     Incompatible(Box<Conflict>),
     /// The mode does not allow it, or this registry does not have the function.
     #[error("{0}")]
-    NotPermitted(String),
+    NotPermitted(Message),
     /// It may succeed later. The message says if it may have taken effect.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
 }
 
 impl RegistryError {
@@ -82,11 +84,11 @@ impl From<ProposeError> for RegistryError {
         match error {
             ProposeError::Refused(ApplyError::Schemas(refusal)) => Self::Refused(refusal),
             ProposeError::Refused(ApplyError::ConfigChanged) => {
-                Self::Unavailable("other requests keep changing the subject; try again".to_owned())
+                Self::Unavailable("other requests keep changing the subject; try again".into())
             }
-            ProposeError::Refused(error) => Self::NotPermitted(error.to_string()),
-            ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. } => Self::TooLarge(error.to_string()),
-            error => Self::Unavailable(format!("{error}; try again")),
+            ProposeError::Refused(error) => Self::NotPermitted(Message::of(&error)),
+            ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. } => Self::TooLarge(Message::of(&error)),
+            error => Self::Unavailable(message!("{error}; try again")),
         }
     }
 }
@@ -94,7 +96,7 @@ impl From<ProposeError> for RegistryError {
 impl From<RegistryError> for CatalogError {
     fn from(error: RegistryError) -> Self {
         match error {
-            RegistryError::Unavailable(reason) => Self::Unavailable(reason),
+            RegistryError::Unavailable(reason) => Self::Unavailable(reason.to_string()),
             RegistryError::Incompatible(conflict) => Self::Incompatible(conflict.to_string()),
             error => Self::Refused(error.to_string()),
         }

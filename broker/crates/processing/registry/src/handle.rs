@@ -191,5 +191,5 @@ fn downcast<T: 'static>(answer: AnyAnswer) -> Result<T, RegistryError> {
 }
 
 fn job_failed() -> RegistryError {
-    RegistryError::Unavailable("the node shuts down, or has failed at this schema".to_owned())
+    RegistryError::Unavailable("the node shuts down, or has failed at this schema".into())
 }

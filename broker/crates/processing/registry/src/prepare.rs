@@ -10,6 +10,7 @@ use millrace_metadata::schemas::{
     Schemas, SubjectConfig, Version, qualify, split,
 };
 use millrace_metadata::{ContentHash, Image};
+use millrace_model::{Message, message};
 use millrace_schema::{Format, Schema, SchemaError, limits};
 use std::sync::Arc;
 
@@ -208,7 +209,9 @@ impl Registration {
 
     fn check_mode(&self, schemas: &Schemas, subject: &str) -> Result<(), RegistryError> {
         schemas.check_writable(subject)?;
-        let refuse = |reason: &str| Err(RegistryError::NotPermitted(format!("Subject {subject} {reason}")));
+        let refuse = |reason: &'static str| {
+            Err(RegistryError::NotPermitted(message!("Subject {subject} {}", Message::from(reason))))
+        };
         match (schemas.mode(subject) == Mode::Import, self.id, self.version, schemas.next_version(subject)) {
             (_, Some(..0), ..) | (_, _, Some(..=-2 | 0), _) => {
                 Err(RegistryError::invalid_schema("its id or version is out of range"))
@@ -250,7 +253,9 @@ fn normal_form(
 
 pub(crate) fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), RegistryError> {
     match bytes > limit {
-        true => Err(RegistryError::TooLarge(format!("{what} has {bytes} bytes, and the limit is {limit}"))),
+        true => {
+            Err(RegistryError::TooLarge(Message::own(format!("{what} has {bytes} bytes, and the limit is {limit}"))))
+        }
         false => Ok(()),
     }
 }

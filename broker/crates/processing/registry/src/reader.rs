@@ -10,7 +10,7 @@ use millrace_metadata::schemas::{
     DEFAULT_CONTEXT, Definition, GLOBAL_SCOPE, Mode, SchemaRefusal, SchemaType, Schemas, StoredSchema, SubjectConfig,
     Version, qualify, split,
 };
-use millrace_model::IntoOrdered as _;
+use millrace_model::{IntoOrdered as _, message};
 use millrace_schema::Format;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -204,12 +204,11 @@ impl<'a> Reader<'a> {
             ("resolved", SchemaType::Avro) if !definition.references.is_empty() => {
                 let whole =
                     resolved(&definition.text, &texts(self.schemas(), &schema.context, &definition.references)?);
-                let too_deep =
-                    || RegistryError::TooLarge("with its references, the schema nests too deeply".to_owned());
+                let too_deep = || RegistryError::TooLarge("with its references, the schema nests too deeply".into());
                 Ok(parse(Format::Avro, &whole.ok_or_else(too_deep)?, &[])?.canonical())
             }
             ("logical", _) | ("ignore_extensions", SchemaType::Protobuf) => {
-                Err(RegistryError::NotPermitted(format!("this registry does not have the format {format}")))
+                Err(RegistryError::NotPermitted(message!("this registry does not have the format {format}")))
             }
             _ => Ok(definition.text.clone()),
         }

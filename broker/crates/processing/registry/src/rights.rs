@@ -12,6 +12,7 @@ use crate::reader::has_defaults;
 use millrace_access::{Authorizer, Caller, Denied, Operation, Resource, Right, topic_of_subject};
 use millrace_metadata::schemas::{SchemaReference, StoredSchema, Version, qualify, split};
 use millrace_metadata::{Image, Topic};
+use millrace_model::message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -154,6 +155,6 @@ impl Rights<'_> {
     }
 
     fn hidden(&self, id: &str) -> RegistryError {
-        RegistryError::Hidden(Denied::new(self.caller, format!("READ on a subject that has the schema {id}")))
+        RegistryError::Hidden(Denied::new(self.caller, message!("READ on a subject that has the schema {id}")))
     }
 }

@@ -32,6 +32,7 @@ use millrace_control_plan::with_durations;
 use millrace_metadata::{
     Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState, TraceKind,
 };
+use millrace_model::Message;
 use millrace_plugin_types::{ConnectorOffset, FieldProblem};
 use millrace_plugins::connector_subject;
 use millrace_topic_io::TopicIo;
@@ -389,8 +390,9 @@ fn revision(shown: &Settings) -> Revision {
     Revision::of(&serde_json::json!(shown))
 }
 
+/// The reason must quote only the request.
 fn invalid(reason: String) -> ControlError {
-    ConnectError::Request(reason).into()
+    ConnectError::Request(Message::own(reason)).into()
 }
 
 fn info(connector: &Connector, tasks: usize) -> ConnectorInfo {

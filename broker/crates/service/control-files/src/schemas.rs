@@ -253,7 +253,7 @@ impl Planner<'_> {
     fn apply(&mut self, change: SchemaChange) -> Result<(), RegistryError> {
         let command = Command::Schemas(change);
         let (image, outcome) = self.image.apply(self.image.index() + 1, &command);
-        outcome.map_err(|error| RegistryError::NotPermitted(error.to_string()))?;
+        outcome.map_err(|error| RegistryError::NotPermitted(Message::of(&error)))?;
         self.image = image;
         self.plan.commands.push(command);
         Ok(())

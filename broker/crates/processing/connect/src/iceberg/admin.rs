@@ -13,7 +13,7 @@ use millrace_iceberg::{Doubt, Progress, Table, TableError};
 use millrace_iceberg_catalog::{LoadedTable, TableName};
 use millrace_iceberg_records::{Mode, with_notes_of};
 use millrace_metadata::{Connector, INBOXES, Image, inbox_name};
-use millrace_model::{Offset, PartitionId, TopicId};
+use millrace_model::{Message, Offset, PartitionId, TopicId, message};
 use millrace_plugin_host::connector::Failure;
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use std::sync::Arc;
 /// # Errors
 /// Fails if the progress in the table cannot be read.
 pub fn iceberg_topics(table: &LoadedTable) -> Result<Vec<(TopicId, String)>, ConnectError> {
-    let progress = Progress::read(&table.metadata.properties).map_err(|it| ConnectError::Request(it.to_string()))?;
+    let progress =
+        Progress::read(&table.metadata.properties).map_err(|error| ConnectError::Request(Message::of(&error)))?;
     let topics = progress.unwrap_or_default().topics.into_iter().map(|(id, topic)| (id, topic.name));
     Ok(topics.filter(|(_, name)| !name.starts_with(INBOXES)).collect())
 }
@@ -73,7 +74,7 @@ impl Connectors {
         let spec = &connector.spec;
         match spec.node.filter(|node| *node != self.io.cluster.node_id() && spec.settings.contains_key("grants.write"))
         {
-            Some(node) => Err(ConnectError::Request(format!(
+            Some(node) => Err(ConnectError::Request(message!(
                 "this node does not find the table {name}, whose directory is on node {node}; send the request there"
             ))),
             None => {

@@ -40,6 +40,7 @@ impl ConnectorClass for Iceberg {
             problems.extend(IcebergSettings::read(stored, node.lake.column_parser()).1);
             problems.extend(CatalogSettings::read(resolved).err().unwrap_or_default());
         }
+        let problems = problems.into_iter().map(FieldProblem::of_config).collect();
         Box::pin(async { Ok((described, problems)) })
     }
 

@@ -4,6 +4,7 @@ use super::settings::IcebergTable;
 use crate::lake::OpenCatalog;
 use millrace_iceberg::TableError;
 use millrace_iceberg_catalog::{CatalogError, LoadedTable, TableName};
+use millrace_model::message;
 
 impl IcebergTable {
     /// Returns the current version of the table, if it exists under one of its names.
@@ -26,7 +27,7 @@ impl IcebergTable {
         for other in all.iter().filter(|it| it.name != self.name && it.new_name == self.new_name) {
             if other.stored_name(open).await? == name {
                 let topics = [self, other].map(|it| it.topics.join(", ")).join(" and ");
-                return Err(TableError::Invalid(format!(
+                return Err(TableError::Invalid(message!(
                     "{topics} would both get the table {name}; rename one of them with a RegexRouter, or set table.case \
                      to keep"
                 )));

@@ -8,7 +8,7 @@ use millrace_config::units::show_age;
 use millrace_iceberg_catalog::LoadedTable;
 use millrace_iceberg_records::Mode;
 use millrace_metadata::{Connector, RunState};
-use millrace_model::{ProblemSubject, Timestamp, lock, message, millis};
+use millrace_model::{Message, ProblemSubject, Timestamp, lock, message, millis};
 use millrace_problems::{Code, Probe, Slot};
 use millrace_topic_io::TopicIo;
 use std::sync::{Arc, Mutex};
@@ -70,7 +70,7 @@ impl Probe for OverdueErasure {
                 message!(
                     "the sink has not worked for {age}, so its tables may keep deleted rows for longer than \
                      erase.within",
-                    age = show_age(idle)
+                    age = Message::own(show_age(idle))
                 ),
                 "resume the connector, or fix the cause that stops it",
             );

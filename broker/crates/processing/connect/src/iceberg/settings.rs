@@ -395,7 +395,7 @@ impl IcebergSettings {
             None => PartitionSpec::new(&terms, &table).err().map(|error| error.to_string()),
         };
         let reasons = [("key.columns", of_key), ("partition.by", of_partitions)];
-        reasons.into_iter().filter_map(|(key, reason)| Some(problem(key, reason?))).collect()
+        reasons.into_iter().filter_map(|(key, reason)| Some(problem(key, reason?).of_config())).collect()
     }
 
     /// Returns the tables of a connector, also those of deleted topics.

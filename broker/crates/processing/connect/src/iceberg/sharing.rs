@@ -7,7 +7,7 @@
 //! - A node that does not see this mark runs no task and serves no table of the connector, and lists a problem.
 
 use crate::connectors::{Connectors, resolve};
-use crate::lake::Lake;
+use crate::lake::{Lake, without_secrets};
 use crate::worker::Worker;
 use futures::future::BoxFuture;
 use itertools::Itertools as _;
@@ -89,13 +89,13 @@ pub(super) async fn task_settings(worker: &Worker, config: &Resolved) -> Result<
 }
 
 /// Returns the cause if this node does not see the warehouse in which the tasks of a connector have begun.
-async fn unseen(io: &TopicIo, lake: &Lake, connector: &Connector, config: &Resolved) -> Option<String> {
+async fn unseen(io: &TopicIo, lake: &Lake, connector: &Connector, config: &Resolved) -> Option<Message> {
     let mark = lake.directory_of(config)?.join(mark_of(connector)?);
     let node = io.cluster.node_id();
     let cause =
-        format!("node {node} does not see the warehouse of the connector, because {} is missing", mark.display());
+        message!("node {node} does not see the warehouse of the connector, because {} is missing", mark.display());
     let is_seen = io.compute(move || has_mark(&mark)).await.unwrap_or(true);
-    (!is_seen).then(|| without(&config.secrets, &cause))
+    (!is_seen).then(|| without_secrets(&config.secrets, &cause))
 }
 
 fn next_step() -> Message {

@@ -17,7 +17,8 @@ use millrace_iceberg_records::{Mapper, with_notes_of};
 use millrace_metadata::{Connector, Image};
 use millrace_metrics::{IcebergMetrics, Metrics, SnapshotSample};
 use millrace_model::{
-    Clock, IntoOrdered as _, LeaderEpoch, Offset, ProblemSubject, Timestamp, TopicPartition, duration_of, message,
+    Clock, IntoOrdered as _, LeaderEpoch, Message, Offset, ProblemSubject, Timestamp, TopicPartition, duration_of,
+    message,
 };
 use millrace_plugin_host::connector::Failure;
 use millrace_problems::{Code, Slot};
@@ -376,8 +377,8 @@ impl OpenTable {
         let cause = message!(
             "table {table}: {causes}",
             table = self.ways_on.table,
-            causes = self.context.catalog.shown(&causes.join("; "))
+            causes = self.context.catalog.shown(&Message::join(causes, "; "))
         );
-        self.maintenance_problem.report(cause, next_steps.join("; "));
+        self.maintenance_problem.report(cause, Message::join(next_steps, "; "));
     }
 }

@@ -51,6 +51,7 @@ impl ConnectorClass for Mirror {
                 problems.extend(settings.schemas.and_then(|_| CopiedSchemas::registry(stored, resolved).err()));
             }
         }
+        let problems = problems.into_iter().map(FieldProblem::of_config).collect();
         Box::pin(async { Ok((described, problems)) })
     }
 

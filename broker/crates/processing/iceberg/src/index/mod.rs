@@ -137,7 +137,7 @@ impl Index {
     pub fn hasher(&self, schema: &Schema) -> Result<KeyHasher> {
         if self.key.is_empty() {
             return Err(TableError::Invalid(
-                "the table has no identifier fields, so it can only be appended to".to_owned(),
+                "the table has no identifier fields, so it can only be appended to".into(),
             ));
         }
         Ok(KeyHasher { secret: self.secret, columns: KeyColumns::new(schema, &self.key)?, bytes: Vec::new() })

@@ -5,6 +5,7 @@ use crate::{TableOptions, Warning};
 use millrace_iceberg_format::{
     Commit, MAIN_BRANCH, RefKind, Requirement, Snapshot, SnapshotId, SnapshotRef, TableMetadata, Update,
 };
+use millrace_model::message;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -58,8 +59,8 @@ impl<'a> Expiry<'a> {
         };
         if history.iter().any(is_overdue) {
             expiry.warnings.push(Warning::new(
-                "the table's own retention keeps old snapshots, and with them deleted rows".to_owned(),
-                &format!("lower {MAX_AGE} and {MIN_COUNT}, in the properties of the table and in its branch main"),
+                "the table's own retention keeps old snapshots, and with them deleted rows",
+                message!("lower {MAX_AGE} and {MIN_COUNT}, in the properties of the table and in its branch main"),
             ));
         }
         let mut held = BTreeSet::new();
@@ -70,9 +71,9 @@ impl<'a> Expiry<'a> {
             let is_detached = reference.kind == RefKind::Branch
                 && !table.ancestors(Some(reference.snapshot_id)).any(|it| history.contains(&it));
             if snapshots.iter().any(|it| it.sequence_number < erased_before || is_detached && last_erasure.is_some()) {
-                let kind = if reference.kind == RefKind::Tag { "tag" } else { "branch" };
-                let cause = format!("the {kind} `{name:.300}` keeps a snapshot that can have deleted rows");
-                expiry.warnings.push(Warning::new(cause, &format!("drop the {kind} if these rows must be erased")));
+                let kind = if reference.kind == RefKind::Tag { message!("tag") } else { message!("branch") };
+                let cause = message!("the {kind} `{name:.300}` keeps a snapshot that can have deleted rows");
+                expiry.warnings.push(Warning::new(cause, message!("drop the {kind} if these rows must be erased")));
             }
         }
         expiry.snapshots.extend(

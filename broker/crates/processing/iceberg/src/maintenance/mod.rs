@@ -24,7 +24,7 @@ use crate::writer::Writer;
 use crate::{TableError, Warning};
 use expiry::Expiry;
 use millrace_iceberg_format::{Snapshot, SnapshotId};
-use millrace_model::{IntoOrdered as _, Timestamp};
+use millrace_model::{IntoOrdered as _, Message, Timestamp, message};
 use plan::Plan;
 use rewrite::{Rewriter, Rewritten};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,12 +90,12 @@ impl Maintenance {
                 Duty::Sweep => "old files cannot be removed",
             };
             Warning::new(
-                format!("{what}: {error}"),
+                message!("{}: {error}", Message::from(what)),
                 "check the catalog, the store and the connector's rights there; it keeps trying",
             )
         });
         let unreadable = self.unreadable.values().next().map(|(error, _)| {
-            let cause = format!("a data file is not merged, and keeps its deleted rows: {error}");
+            let cause = message!("a data file is not merged, and keeps its deleted rows: {error}");
             Warning::new(cause, "restore the file, or let the engine that has written it compact the table")
         });
         failures.chain(unreadable).chain(self.obstacles.iter().cloned()).collect()
@@ -251,14 +251,14 @@ impl Writer {
         let has_waited = |since: Moment| Moment { wall: since.wall, ..now }.since(since) >= options.expiry_interval();
         let is_late = |since| now.since(since).saturating_add(options.snapshot_retention) >= options.erase_within;
         if self.contents.deletion_times().any(|since| is_late(since) && has_waited(since)) {
-            let cause = "data files still have deleted rows that are due to be erased".to_owned();
+            let cause = "data files still have deleted rows that are due to be erased";
             state
                 .obstacles
                 .push(Warning::new(cause, "if this lasts, raise erase.within, or give the node more processors"));
         }
         if let Some((uri, _)) = state.leftovers.iter().find(|it| now.since(*it.1) >= options.rewrite_after()) {
             state.obstacles.push(Warning::new(
-                format!("another engine has left files that no snapshot needs and that can have deleted rows, such as {uri:.1000}"),
+                message!("another engine has left files that no snapshot needs and that can have deleted rows, such as {uri:.1000}"),
                 "remove them with that engine, unless they belong to another table",
             ));
         }

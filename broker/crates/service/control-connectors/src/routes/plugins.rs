@@ -90,7 +90,7 @@ fn definition<'a>(field: &'a Field, group: &'a str, order_in_group: usize) -> Se
 async fn fields(service: Arc<ConnectorService>, call: Call) -> Answer {
     let described = service.describe_connector_plugin(&call.caller, call.segment("class")).await;
     let Described { plugin, kind, fields } = described.map_err(|error| match error {
-        ControlError::Connect(error) => RestError::new(StatusCode::NOT_FOUND, error.to_string()),
+        ControlError::Connect(error) => RestError::of(StatusCode::NOT_FOUND, &error),
         error => error.into(),
     })?;
     Ok(json(&definitions(&common_fields(kind), &plugin.name, &fields)))

@@ -30,7 +30,7 @@ pub(super) async fn list(call: RegistryCall) -> Answer {
         let listed = page.of(all.into_iter().rev().filter(has_rule));
         // One schema can be a version of many subjects.
         if listed.iter().map(|version| version.schema.definition.bytes()).sum::<usize>() > Schemas::MOST_BYTES {
-            return Err(RegistryError::TooLarge("the list is too large; ask for it with offset and limit".to_owned()));
+            return Err(RegistryError::TooLarge("the list is too large; ask for it with offset and limit".into()));
         }
         let mut shown = Vec::new();
         for version in listed {

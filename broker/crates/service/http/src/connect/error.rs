@@ -1,24 +1,32 @@
 //! Errors in the form of Kafka Connect.
 
+use crate::hidden::Messages;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_api::ErrorAnswer;
 use millrace_api::connect::ErrorBody;
 use millrace_control::{ConnectError, ControlError};
+use millrace_model::{Message, message};
 use millrace_plugin_types::FieldProblem;
+use std::fmt::Display;
 
 /// A response with the fields `error_code` and `message`.
 #[derive(Debug)]
-pub struct RestError(StatusCode, String);
+pub struct RestError(StatusCode, Message);
 
 impl RestError {
-    /// Returns an error with any status.
+    /// Returns an error with any status. The text is not searched for hidden topics, so it must quote only the request.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self(status, message.into())
+        Self(status, Message::own(message.into()))
     }
 
-    /// Returns an error with the status 400.
+    /// Returns an error whose operands are searched for hidden topics.
+    pub fn of(status: StatusCode, error: &dyn Display) -> Self {
+        Self(status, Message::of(error))
+    }
+
+    /// Like [`Self::new`], with the status 400.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
@@ -41,7 +49,9 @@ impl RestError {
 
 impl IntoResponse for RestError {
     fn into_response(self) -> Response {
-        crate::call::json_with(self.0, &ErrorBody { error_code: self.0.as_u16(), message: self.1 })
+        let Self(status, message) = self;
+        let body = ErrorBody { error_code: status.as_u16(), message: message.to_string() };
+        Messages::attach(vec![message], crate::call::json_with(status, &body))
     }
 }
 
@@ -69,7 +79,7 @@ impl From<ControlError> for RestError {
             }
             error => {
                 let answer = ErrorAnswer::from(error);
-                Self::new(crate::error::status(answer.kind), answer.error)
+                Self::of(crate::error::status(answer.kind), &answer.error)
             }
         }
     }
@@ -80,25 +90,26 @@ impl From<ConnectError> for RestError {
         match error {
             ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("Connector {name} not found")),
             ConnectError::Exists(name) => Self::new(StatusCode::CONFLICT, format!("Connector {name} already exists")),
-            error @ ConnectError::Changed(_) => Self::new(StatusCode::CONFLICT, error.to_string()),
+            error @ ConnectError::Changed(_) => Self::of(StatusCode::CONFLICT, &error),
             ConnectError::Config(problems) => {
-                let line = |FieldProblem { field, reason, is_missing, .. }: &_| {
-                    if *is_missing { format!("{reason}\n") } else { format!("{field}: {reason}\n") }
+                let line = |problem: &FieldProblem| {
+                    if problem.is_missing { message!("{}\n", problem.message()) } else { message!("{problem}\n") }
                 };
-                let lines: String = problems.iter().map(line).collect();
-                Self::invalid(format!(
+                let lines = Message::join(problems.iter().map(line), "");
+                let message = message!(
                     "Connector configuration is invalid and contains the following {} error(s):\n{lines}You can also find the above list of \
                      errors at the endpoint `/connector-plugins/{{connectorType}}/config/validate`",
                     problems.len()
-                ))
+                );
+                Self(StatusCode::BAD_REQUEST, message)
             }
             ConnectError::Forbidden(denied) => ControlError::Forbidden(denied).into(),
-            ConnectError::Request(reason) => Self::invalid(reason),
+            ConnectError::Request(reason) => Self(StatusCode::BAD_REQUEST, reason),
             ConnectError::NotStopped(name) => Self::invalid(format!(
                 "Connectors must be in the STOPPED state before their offsets can be modified. This can be done for the specified \
                  connector by issuing a 'PUT' request to the '/connectors/{name}/stop' endpoint"
             )),
-            ConnectError::Unavailable(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
+            ConnectError::Unavailable(reason) => Self(StatusCode::SERVICE_UNAVAILABLE, reason),
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Errors in the form of Iceberg's REST catalog.
 
 use crate::error::{ApiError, failure, status};
+use crate::hidden::Messages;
 use axum::response::{IntoResponse, Response};
 use millrace_api::ErrorKind;
 use millrace_control::ControlError;
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -27,13 +29,14 @@ struct IcebergException {
 pub struct RestError {
     kind: ErrorKind,
     name: &'static str,
-    message: String,
+    message: Message,
 }
 
 impl RestError {
-    /// Returns an error with the status 404 and the name of Iceberg's exception.
-    pub const fn missing(name: &'static str, message: String) -> Self {
-        Self { kind: ErrorKind::NotFound, name, message }
+    /// Returns an error with the status 404 and the name of Iceberg's exception. The text is not searched for hidden
+    /// topics, so it must quote only the request.
+    pub fn missing(name: &'static str, message: String) -> Self {
+        Self { kind: ErrorKind::NotFound, name, message: Message::own(message) }
     }
 }
 
@@ -48,7 +51,7 @@ impl From<ApiError> for RestError {
             500.. => "ServiceFailureException",
             _ => "BadRequestException",
         };
-        Self { kind: answer.kind, name, message: answer.error }
+        Self { kind: answer.kind, name, message: Message::of(&answer.error) }
     }
 }
 
@@ -61,6 +64,7 @@ impl From<ControlError> for RestError {
 impl IntoResponse for RestError {
     fn into_response(self) -> Response {
         let Self { kind, name, message } = self;
-        failure(kind, &IcebergErrorBody { error: IcebergException { message, name, code: status(kind).as_u16() } })
+        let error = IcebergException { message: message.to_string(), name, code: status(kind).as_u16() };
+        Messages::attach(vec![message, name.into()], failure(kind, &IcebergErrorBody { error }))
     }
 }

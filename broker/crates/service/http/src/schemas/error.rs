@@ -2,31 +2,37 @@
 
 use super::media;
 use crate::error::ApiError;
+use crate::hidden::Messages;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use millrace_control::ControlError;
 use millrace_metadata::schemas::SchemaRefusal;
+use millrace_model::{Message, message};
 use millrace_registry::{Conflict, RegistryError};
 use millrace_schema::Incompatibility;
 use serde_json::json;
 
 /// A response with the fields `error_code` and `message`.
 #[derive(Debug)]
-pub struct RestError(StatusCode, u32, String);
+pub struct RestError(StatusCode, u32, Message);
 
 impl RestError {
-    /// Returns an error with any status and code.
+    /// Returns an error with any status and code. The text is not searched for hidden topics, so it must quote only the request.
     pub fn new(status: StatusCode, code: u32, message: impl Into<String>) -> Self {
-        Self(status, code, message.into())
+        Self(status, code, Message::own(message.into()))
     }
 
-    /// Returns the error with a code of five digits.
+    /// Like [`Self::new`], with a code of five digits.
     pub fn coded(code: u32, message: impl Into<String>) -> Self {
-        let status = u16::try_from(code / 100).ok().and_then(|status| StatusCode::from_u16(status).ok());
-        Self::new(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), code, message)
+        Self::of(code, Message::own(message.into()))
     }
 
-    /// Returns an error with the status 400.
+    fn of(code: u32, message: Message) -> Self {
+        let status = u16::try_from(code / 100).ok().and_then(|status| StatusCode::from_u16(status).ok());
+        Self(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), code, message)
+    }
+
+    /// Like [`Self::new`], with the status 400.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, 400, message)
     }
@@ -45,15 +51,16 @@ impl RestError {
 impl IntoResponse for RestError {
     fn into_response(self) -> Response {
         let body = json!({"error_code": self.1, "message": self.2}).to_string();
-        (self.0, [(header::CONTENT_TYPE, media::PREFERRED)], body).into_response()
+        let response = (self.0, [(header::CONTENT_TYPE, media::PREFERRED)], body).into_response();
+        Messages::attach(vec![self.2], response)
     }
 }
 
 impl From<ApiError> for RestError {
     fn from(ApiError(answer): ApiError) -> Self {
         match crate::error::status(answer.kind) {
-            StatusCode::FORBIDDEN => Self::coded(40301, answer.error),
-            status => Self::new(status, status.as_u16().into(), answer.error),
+            StatusCode::FORBIDDEN => Self::of(40301, Message::of(&answer.error)),
+            status => Self(status, status.as_u16().into(), Message::of(&answer.error)),
         }
     }
 }
@@ -69,9 +76,13 @@ impl From<RegistryError> for RestError {
         let code = match &error {
             RegistryError::Forbidden(denied) => return ControlError::Forbidden(denied.clone()).into(),
             RegistryError::Incompatible(conflict) => {
-                let (subject, details) = (&conflict.subject, messages(conflict).join(", "));
-                let head = "Schema being registered is incompatible with an earlier schema for subject";
-                return Self::coded(40901, format!("{head} \"{subject}\", details: [{details}]"));
+                // The details quote only the schemas of a subject that the caller may change.
+                let details = Message::own(messages(conflict).join(", "));
+                let message = message!(
+                    "Schema being registered is incompatible with an earlier schema for subject \"{}\", details: [{details}]",
+                    conflict.subject
+                );
+                return Self::of(40901, message);
             }
             RegistryError::Hidden(_) => 40301,
             RegistryError::Refused(refusal) => code(refusal),
@@ -86,7 +97,7 @@ impl From<RegistryError> for RestError {
             // Confluent's code for an unknown leader. Its clients try again after the status 500.
             RegistryError::Unavailable(_) => 50004,
         };
-        Self::coded(code, error.to_string())
+        Self::of(code, Message::of(&error))
     }
 }
 
