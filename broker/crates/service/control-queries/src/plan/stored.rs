@@ -8,6 +8,7 @@ use super::results::{has_columns, keeps_values, results};
 use super::tags;
 use millrace_files::query::Definition;
 use millrace_metadata::Topic;
+use millrace_model::{Message, message};
 use millrace_sql::{Column, Plan, ResultKey};
 use serde::{Deserialize, Serialize};
 use sql_expr::Type;
@@ -143,13 +144,13 @@ impl StoredTypes {
     }
 
     /// Returns how the present columns of a source differ from those for which the query was planned.
-    pub fn conflicts(&self, topic: &str, mut present: TopicColumns) -> Vec<String> {
+    pub fn conflicts(&self, topic: &str, mut present: TopicColumns) -> Vec<Message> {
         if let Some(was_table) = self.tables.get(topic).filter(|it| **it != present.source.is_table) {
             return vec![match was_table {
-                true => format!(
+                true => message!(
                     "the query reads {topic} as a table, but it is no longer compacted, so retention can delete its rows"
                 ),
-                false => format!(
+                false => message!(
                     "the query reads each record of {topic} as a new row, but it is now compacted, which makes it a table"
                 ),
             }];
@@ -157,31 +158,32 @@ impl StoredTypes {
         let Some(read) = self.reads.get(topic).filter(|_| present.source.columns.is_some()) else { return Vec::new() };
         let names = present.source.columns.iter().flatten().map(|column| &column.field.name);
         let added = names.filter(|name| self.replaces.as_ref().is_some_and(|known| !known.contains(*name)));
-        let mut found = Vec::from_iter(added.map(|name| format!("the query removes the new field {name} of {topic}")));
+        let mut found = Vec::from_iter(added.map(|name| message!("the query removes the new field {name} of {topic}")));
         present.declare(read.iter().filter(|it| it.is_declared).map(StoredColumn::column).collect());
         read.iter().filter(|it| it.is_applied).for_each(|row| present.apply_events(&row.field.shape));
         for Column { field, tags } in read.iter().map(StoredColumn::column) {
             let name = &field.name;
+            // The reasons have only the names and the types of fields.
             let change = match (present.column(name), present.conflicts.get(name)) {
-                (_, Some(reason)) => format!("but {reason}"),
+                (_, Some(reason)) => message!("but {}", Message::own(reason.clone())),
                 // An earlier query may have set the key.
                 (None, _) if name == KEY => continue,
-                (None, _) => "which is now missing or has another name".to_owned(),
+                (None, _) => "which is now missing or has another name".into(),
                 (Some(now), _) if let Err(reason) = compare_field(name, &field, std::slice::from_ref(&now.field)) => {
-                    format!("and now {reason}")
+                    message!("and now {}", Message::own(reason.to_string()))
                 }
                 (Some(now), _)
                     if !matches!(field.shape.sql_type(), Type::Row(_) | Type::Array(_) | Type::Map(_))
                         && field.shape.sql_type() != now.field.shape.sql_type() =>
                 {
-                    format!("which is now {}", now.field.shape.sql_type())
+                    message!("which is now {}", now.field.shape.sql_type())
                 }
                 (Some(now), _) => match tags::uncovered(&now.tags, &tags).filter(|_| !self.is_filter) {
-                    Some(tag) => format!("which now has the tag {tag}, and its results lack that tag"),
+                    Some(tag) => message!("which now has the tag {tag}, and its results lack that tag"),
                     None => continue,
                 },
             };
-            found.push(format!("the query reads the column {name} of {topic}, {change}"));
+            found.push(message!("the query reads the column {name} of {topic}, {change}"));
         }
         found
     }

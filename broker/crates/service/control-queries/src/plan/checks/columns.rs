@@ -13,7 +13,7 @@ use millrace_control::requests::unknown_topic;
 use millrace_control_plan::Plan;
 use millrace_files::query::{Definition, plugin_tables};
 use millrace_metadata::{Command, Image, Property, Topic, topic_of_file};
-use millrace_model::message;
+use millrace_model::{Message, message};
 use millrace_schema::{Catalog as _, Query};
 use millrace_sql::KeyIndex;
 use std::collections::BTreeMap;
@@ -196,7 +196,7 @@ impl SchemaChecks {
     }
 
     /// Returns how the sources of a query have changed since it was planned.
-    pub(super) async fn conflicts_of_query(&self, image: &Image, types: &StoredTypes) -> Vec<String> {
+    pub(super) async fn conflicts_of_query(&self, image: &Image, types: &StoredTypes) -> Vec<Message> {
         let mut found = Vec::new();
         for name in types.sources() {
             // A registry that gives no answer is a problem of its own.

@@ -19,6 +19,7 @@ use millrace_control::ControlError;
 use millrace_control_plan::{Desired, Plan};
 use millrace_files::query::Definition;
 use millrace_metadata::{Attachment, Image, Property, REPARTITION_PREFIX, Stage, Topic, topic_of_file};
+use millrace_model::{Message, message};
 use millrace_plugins::description::{Action, Layout, OtherFields};
 use millrace_schema::{
     Catalog as _, ChangeOfMeaning, Part, Query, TaggedFields, Writer, renumbered_fields, unknown_fields,
@@ -72,13 +73,13 @@ impl Values<'_> {
 #[derive(Default)]
 struct Findings {
     /// It cannot work for any record. `plan` refuses a new file, and one that is in force has a problem.
-    refusals: Vec<String>,
+    refusals: Vec<Message>,
     /// The refusal of its key `tags`, which counts like the others.
-    refusal_of_tags: Option<String>,
+    refusal_of_tags: Option<Message>,
     /// A version has broken it, or it hides or keeps nothing. `plan` warns, and it has a problem.
-    conflicts: Vec<String>,
+    conflicts: Vec<Message>,
     /// Only `plan` says these.
-    warnings: Vec<String>,
+    warnings: Vec<Message>,
 }
 
 impl SchemaChecks {
@@ -108,9 +109,12 @@ impl SchemaChecks {
                 for (at, plugin) in wanted.file.plugins.iter().enumerate() {
                     let (findings, values) = self.findings(&planned, topic, at).await;
                     is_new |= values.written.as_ref().is_some_and(|(_, it)| is_unregistered(image, it));
-                    plan.warnings.extend(findings.conflicts.into_iter().chain(findings.warnings));
-                    problems.extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem(reason)));
-                    problems.extend(findings.refusal_of_tags.map(|reason| plugin.place_of_key("tags").problem(reason)));
+                    plan.warnings.extend(findings.conflicts.iter().chain(&findings.warnings).map(Message::to_string));
+                    problems
+                        .extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem_with(&reason)));
+                    problems.extend(
+                        findings.refusal_of_tags.map(|reason| plugin.place_of_key("tags").problem_with(&reason)),
+                    );
                 }
                 match is_new {
                     true => Problems::check(problems)?,
@@ -202,7 +206,7 @@ impl SchemaChecks {
                 let output = &target.name;
                 findings
                     .warnings
-                    .push(format!("{name} waits with JSON for {output} until the subject {subject} has a schema"));
+                    .push(message!("{name} waits with JSON for {output} until the subject {subject} has a schema"));
             }
             let schema = if own.is_some() || is_aggregate { own } else { self.latest(image, source).await };
             values.written = schema.map(|schema| (target.name.as_str(), schema));
@@ -268,16 +272,21 @@ impl Findings {
     /// Warns of the fields of the source's schema that are something else in that of an output.
     fn compare_versions(&mut self, output: &str, read: &Writer, own: &Writer) {
         for ChangeOfMeaning { error, .. } in ChangeOfMeaning::between(read, own).into_iter().take(10) {
-            let outcome = "unless a plugin converts it, the record causes a fault";
-            self.warnings.push(format!("in the schema of {output}, {error}; {outcome}"));
+            self.warnings.push(message!(
+                "in the schema of {output}, {error}; unless a plugin converts it, the record causes a fault"
+            ));
         }
         for field in unknown_fields(read, own).into_iter().take(10) {
-            let outcome = "a copy keeps it as an unknown field, unless a plugin removes it";
-            self.warnings.push(format!("the schema of {output} lacks the field {field}; {outcome}"));
+            self.warnings.push(message!(
+                "the schema of {output} lacks the field {field}; \
+                 a copy keeps it as an unknown field, unless a plugin removes it"
+            ));
         }
         for field in renumbered_fields(read, own).into_iter().take(10) {
-            let outcome = "a copy keeps the numbers, so its value gets another name or none";
-            self.warnings.push(format!("in the schema of {output}, the field {field} has another number; {outcome}"));
+            self.warnings.push(message!(
+                "in the schema of {output}, the field {field} has another number; \
+                 a copy keeps the numbers, so its value gets another name or none"
+            ));
         }
     }
 
@@ -286,7 +295,7 @@ impl Findings {
         let source = &values.source.name;
         let reshapes = values.keeps_schema && plugin.attachment.has(Property::Reshapes);
         if let Some((target, _)) = values.written.as_ref().filter(|_| reshapes) {
-            self.warnings.push(format!(
+            self.warnings.push(message!(
                 "{name} changes the shape of the values of {source}, and a result that does not fit their schema is \
                  a fault; the results go to {target}. To get them as JSON instead, {AS_JSON}"
             ));
@@ -296,7 +305,7 @@ impl Findings {
             matches!(it.layout, Layout::InPlace) && (removes || it.other_fields == OtherFields::Removed)
         });
         if let Some((target, _)) = values.written.as_ref().filter(|_| removes_in_place) {
-            self.warnings.push(format!(
+            self.warnings.push(message!(
                 "in {target}, a field that {name} removes gets the default of the schema or null, and without either \
                  the record causes a fault; to leave the field out instead, {AS_JSON}"
             ));
@@ -320,7 +329,7 @@ impl Findings {
     fn tagged(&mut self, values: &Values<'_>, name: &str, tag: &str) -> Vec<Vec<String>> {
         let source = &values.source.name;
         if !is_typed(values.source) {
-            let reason = format!(
+            let reason = message!(
                 "{name} selects fields by `tags`, which come from schemas, but {source} is not set to use schemas for \
                  its values; add \"millrace.value.format\" = \"registry\" to [topic.config] of {source}"
             );
@@ -330,7 +339,7 @@ impl Findings {
             return Vec::new();
         };
         if tagged.is_empty() {
-            self.warnings.push(format!(
+            self.warnings.push(message!(
                 "no field of the schema {} of {source} has the tag {tag} of {name}",
                 schema.registered.id
             ));

@@ -8,6 +8,7 @@ use json_scan::condition::{self, Check, Literal, Meaning, Operand, Test};
 use json_scan::number::Decimal;
 use json_scan::time::Moment;
 use json_scan::types::Type as Named;
+use millrace_model::{Message, message};
 use millrace_plugins::description::Field;
 use millrace_schema::{Part, Type, Writer};
 use std::cmp::Ordering::Equal;
@@ -24,14 +25,18 @@ enum Mismatch {
 }
 
 impl Mismatch {
-    fn describe(self, subject: &str, version: &Writer) -> String {
+    fn describe(self, subject: &Message, version: &Writer) -> Message {
         let id = version.registered.id;
         match self {
-            Self::Absent => format!("{subject}, which the schema {id} lacks"),
+            Self::Absent => message!("{subject}, which the schema {id} lacks"),
             Self::Type(other, of) => {
-                format!("{subject} with {other}, but it is {of} in the schema {id}, so that is never true")
+                message!(
+                    "{subject} with {}, but it is {} in the schema {id}, so that is never true",
+                    Message::from(other),
+                    Message::from(of)
+                )
             }
-            Self::Symbol => format!("{subject} with a text that is no symbol of its enum in the schema {id}"),
+            Self::Symbol => message!("{subject} with a text that is no symbol of its enum in the schema {id}"),
         }
     }
 }
@@ -117,9 +122,9 @@ impl Findings {
             let Some(origin) = origin else { continue };
             let path = &origin.path;
             let in_version = |version| mismatch(test, path, version);
-            let subject = format!("{} compares the field {} of {}", plugin.name, path.join("."), values.source.name);
+            let subject = message!("{} compares the field {} of {}", plugin.name, path.join("."), values.source.name);
             if origin.is_certain && orders_digits(test, path, latest) {
-                self.warnings.push(format!(
+                self.warnings.push(message!(
                     "{subject}, a decimal, with a text, so they are ordered as texts, in which 9 is more than 10; \
                      write the number without quotes"
                 ));
@@ -152,7 +157,7 @@ impl Findings {
                 (false, true) => &mut self.conflicts,
                 (false, false) => &mut self.warnings,
             };
-            list.push(reason + outcome);
+            list.push(message!("{reason}{}", Message::from(outcome)));
         }
     }
 
@@ -183,12 +188,12 @@ impl Findings {
                 })
         };
         if let Some(of) = declared.iter().find(|it| ***it != Type::Null).filter(|_| !routes.iter().any(can_be)) {
-            self.conflicts.push(format!(
+            self.conflicts.push(message!(
                 "{} has no route for any value of the field {} of {}, which is {} in the schema {}",
                 plugin.name,
                 origin.path.join("."),
                 values.source.name,
-                of.name(),
+                Message::from(of.name()),
                 latest.registered.id
             ));
         }

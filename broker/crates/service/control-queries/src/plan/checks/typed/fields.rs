@@ -4,6 +4,7 @@ use super::described::{Described, Names, Origin, origin, part_of};
 use super::{AS_JSON, Findings, Values};
 use itertools::Itertools as _;
 use json_scan::types::{Field, Type as Named};
+use millrace_model::{Message, message};
 use millrace_plugins::description::{self, Action, Replacement};
 use millrace_schema::{FieldTypes, Format, Part, Registered, TaggedFields, Type, TypeId, Writer};
 use std::collections::BTreeSet;
@@ -117,13 +118,13 @@ fn listed(paths: &[Names]) -> String {
 }
 
 /// Returns why a version lets a hidden field pass that the one before it had.
-fn escape(old: Root<'_>, later: &Writer, path: &[String], named: &[Names]) -> Option<String> {
+fn escape(old: Root<'_>, later: &Writer, path: &[String], named: &[Names]) -> Option<Message> {
     let new = old.in_version(later)?;
     let id = later.registered.id;
     let renamed = old.renamed_in(new, path);
     let open: Vec<_> = renamed.iter().filter(|it| !is_covered(it, named)).cloned().collect();
     if !open.is_empty() {
-        return Some(format!(
+        return Some(message!(
             "which the schema {id} has renamed to {}, so the field passes in clear text",
             listed(&open)
         ));
@@ -132,8 +133,8 @@ fn escape(old: Root<'_>, later: &Writer, path: &[String], named: &[Names]) -> Op
         return None;
     }
     Some(match &new_fields(old, new, named)[..] {
-        [] => format!("which the schema {id} lacks, so its data may pass in clear text in another field"),
-        added => format!("which the schema {id} lacks, so its data may pass in clear text in {}", listed(added)),
+        [] => message!("which the schema {id} lacks, so its data may pass in clear text in another field"),
+        added => message!("which the schema {id} lacks, so its data may pass in clear text in {}", listed(added)),
     })
 }
 
@@ -181,14 +182,14 @@ impl Findings {
             let paths = plugin.named_fields().into_iter().filter(|it| part_of(it) == Part::Value).map(|it| &it.path);
             let absent: Vec<_> = paths.filter(|path| !may_have(&schema, path)).cloned().collect();
             if !absent.is_empty() {
-                self.warnings.push(format!("{name} names {}, which the results of {earlier} lack", listed(&absent)));
+                self.warnings.push(message!("{name} names {}, which the results of {earlier} lack", listed(&absent)));
             }
         }
         let Some(((output, written), results)) = values.written.as_ref().zip(plugin.output_schema()) else { return };
         let fields = Root::all(&results).into_iter().flat_map(Root::leaves);
         let absent: Vec<_> = fields.filter(|path| !may_have(written, path)).collect();
         if !absent.is_empty() {
-            self.warnings.push(format!(
+            self.warnings.push(message!(
                 "the results of {name} have {}, which the schema of {output} lacks, so they cause faults",
                 listed(&absent)
             ));
@@ -221,10 +222,10 @@ impl Findings {
         let path = &origin.path;
         let hides = field.action.is_hiding();
         let Some(latest) = versions.last() else { return };
-        let verb = if hides { "hides" } else { "reads" };
-        let of_key = part_of(field).of(" the keys of", "");
-        let subject = format!("{name} {verb} the field {} of{of_key} {}", path.join("."), values.source.name);
-        let lacks = format!("{subject}, which the schema {} lacks", latest.registered.id);
+        let verb = Message::from(if hides { "hides" } else { "reads" });
+        let of_key = Message::from(part_of(field).of(" the keys of", ""));
+        let subject = message!("{name} {verb} the field {} of{of_key} {}", path.join("."), values.source.name);
+        let lacks = message!("{subject}, which the schema {} lacks", latest.registered.id);
         let Some(last) = versions.iter().rev().find_map(|version| Root::with_field(version, path)) else {
             match (origin.is_certain && !may_have(latest, path), hides) {
                 (true, true) => self.conflicts.push(lacks),
@@ -237,7 +238,7 @@ impl Findings {
             let steps =
                 versions.array_windows().flat_map(|[old, new]| Root::all(old).into_iter().map(move |root| (root, new)));
             let reason = steps.filter(|(old, _)| old.has(path)).find_map(|(old, new)| escape(old, new, path, named));
-            self.conflicts.extend(reason.map(|reason| format!("{subject}, {reason}")));
+            self.conflicts.extend(reason.map(|reason| message!("{subject}, {reason}")));
         } else if is_lost(last, latest, path, named) {
             self.conflicts.push(lacks);
         }
@@ -252,13 +253,13 @@ impl Findings {
         }
         let may_fit = Root::all(schema).iter().any(|root| root.has(path) && !refuses_text(&root.fields(), path, text));
         let is_replaced = |it: &&Type| **it != Type::Null && !(text.for_each && matches!(it, Type::Array(_)));
-        let of = match fields.declared(path).into_iter().find(is_replaced) {
-            Some(Type::Text) | None => "a string with constraints that the result does not meet",
-            Some(other) => other.name(),
+        let of: Message = match fields.declared(path).into_iter().find(is_replaced) {
+            Some(Type::Text) | None => "a string with constraints that the result does not meet".into(),
+            Some(other) => other.name().into(),
         };
         let advice = text.advice.as_ref().map(|advice| format!("{advice:.200}, ")).unwrap_or_default();
         let findings = if may_fit { &mut self.warnings } else { &mut self.refusals };
-        findings.push(format!(
+        findings.push(message!(
             "{name} makes a string of the field {}, which is {of} in the schema {}; {advice}let its type allow a \
              string, or {AS_JSON}",
             path.join("."),
@@ -272,7 +273,7 @@ impl Findings {
         let texts = Vec::from_iter(text.sample.clone());
         let found = FieldTypes::new(&schema.registered.schema, schema.root).described(path, &texts);
         if found.iter().any(|it| it.of == Named::Unknown && !it.refuses.is_empty()) {
-            self.refusals.push(format!(
+            self.refusals.push(message!(
                 "{name} finds no value that meets the rules of the field {} in the schema {}; give the field a \
                  replacement text that the schema allows, or {AS_JSON}",
                 path.join("."),

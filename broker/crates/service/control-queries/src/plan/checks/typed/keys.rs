@@ -4,6 +4,7 @@ use super::upstream;
 use crate::plan::SchemaChecks;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
 use millrace_metadata::{Attachment, Image, Property, Topic, topic_of_file};
+use millrace_model::{Message, message};
 use millrace_schema::{Part, Type, TypeId, Types};
 
 /// The depth to which the types of keys are compared.
@@ -17,7 +18,7 @@ impl SchemaChecks {
         image: &Image,
         topic: &Topic,
         attachment: &Attachment,
-    ) -> Option<String> {
+    ) -> Option<Message> {
         let follow = attachment.follow.as_ref()?;
         let own = topic_of_file(&topic.name);
         // Other steps before the aggregate can give the records of the file's topic any keys.
@@ -25,13 +26,14 @@ impl SchemaChecks {
         let keeps_keys = !earlier.is_empty() && earlier.iter().all(|step| step.has(Property::KeepsKeys));
         let inputs = follow.open_inputs().filter(|input| !input.broadcast).map(|input| input.topic.as_str());
         let inputs: Vec<_> = keeps_keys.then_some(own).into_iter().chain(inputs).collect();
-        let mut first = None::<(&str, String)>;
+        let mut first = None::<(&str, Message)>;
         for input in inputs {
-            let Some(kind) = self.kind_of_keys(image, image.topic(input)?).await else { continue };
+            // It has only the names of types and of fields.
+            let Some(kind) = self.kind_of_keys(image, image.topic(input)?).await.map(Message::own) else { continue };
             let (other, expected) = first.get_or_insert_with(|| (input, kind.clone()));
             if *expected != kind {
                 let name = &follow.name;
-                return Some(format!(
+                return Some(message!(
                     "{name} would find no equal keys, because those of {other} are {expected} and those of {input} are \
                      {kind}; put a step before it that gives the records of {own} other keys, or set \
                      \"millrace.key.format\" = \"json\" for a topic whose keys are JSON without a schema"

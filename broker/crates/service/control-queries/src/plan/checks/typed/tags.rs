@@ -6,6 +6,7 @@ use super::described::Described;
 use super::{Findings, Values, is_typed};
 use crate::plan::SchemaChecks;
 use millrace_metadata::{Attachment, FaultPolicy, Image, Property, Stage};
+use millrace_model::{Message, message};
 use millrace_plugins::typed::{Effects, exposed_paths, overlap};
 use millrace_schema::TaggedFields;
 
@@ -16,12 +17,12 @@ impl SchemaChecks {
         image: &Image,
         values: &Values<'_>,
         plugin: &Described<'_>,
-    ) -> Option<String> {
+    ) -> Option<Message> {
         let tags = Some(&plugin.traits.tags).filter(|it| !it.is_empty() && is_typed(values.source))?;
         let name = plugin.name;
         let mut tagged = values.tagged(tags).map(|it| it.common_paths()).unwrap_or_default();
         if plugin.attachment.on_fault == FaultPolicy::Pass && !plugin.traits.has(Property::ShowsTagged) {
-            return Some(format!(
+            return Some(message!(
                 "with on-fault = \"pass\", a record that {name} cannot read keeps its tagged fields in clear text; choose another policy"
             ));
         }
@@ -43,7 +44,7 @@ impl SchemaChecks {
             if let Some(path) = tagged.iter().find(|path| exposed.iter().any(|it| overlap(it, path))) {
                 let earlier = &attachment.plugin.name;
                 let field = path.join(".");
-                return Some(format!(
+                return Some(message!(
                     "{earlier} copies the field {field} before {name} hides it by its tag; put {name} before {earlier}"
                 ));
             }
@@ -57,14 +58,14 @@ impl SchemaChecks {
 }
 
 /// Returns the reason why the tags of a record do not describe the results of a plugin. `later` is the plugin that needs them.
-fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>, later: &str) -> Option<String> {
+fn loses_tags(image: &Image, attachment: &Attachment, effects: Option<&Effects>, later: &str) -> Option<Message> {
     let name = &attachment.plugin.name;
     let table = attachment.lookup_table();
-    let moves = format!("{later} might miss tagged fields, which {name} may move; put {later} before {name}");
+    let moves = message!("{later} might miss tagged fields, which {name} may move; put {later} before {name}");
     match (effects, table.filter(|table| image.topic(&table.topic).is_some_and(|it| is_typed(it)))) {
-        (None, _) => Some(format!("{moves}, or use a version of {name} that declares which fields it changes")),
+        (None, _) => Some(message!("{moves}, or use a version of {name} that declares which fields it changes")),
         (Some(effects), _) if !effects.in_place => Some(moves),
-        (_, Some(table)) => Some(format!(
+        (_, Some(table)) => Some(message!(
             "{name} adds fields of the table {} without their tags; put {later} before {name}, and hide those fields \
              in the table or by their paths",
             table.topic
@@ -82,7 +83,7 @@ impl Findings {
         let tagged =
             TaggedFields::new(latest.registered.clone(), latest.root, &plugin.traits.tags, &Vec::from_iter(all));
         if let Some(path) = tagged.common_paths().first() {
-            self.conflicts.push(format!(
+            self.conflicts.push(message!(
                 "the field {} of the keys of {} has a tag that {name} hides only in values; hash that field in \
                  the keys (`key-fields`), and then set allow-in-key = true in the config of {name} to end this warning",
                 path.join("."),

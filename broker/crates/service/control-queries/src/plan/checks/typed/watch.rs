@@ -5,12 +5,11 @@ use super::has_schemas;
 use crate::plan::checks::columns::has_same_query;
 use crate::plan::{SchemaChecks, StoredTypes};
 use futures::future::BoxFuture;
-use itertools::Itertools as _;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::{SubjectName, TopicSchemas};
 use millrace_files::query::Definition;
 use millrace_metadata::{Delta, Image, Topic};
-use millrace_model::ProblemSubject;
+use millrace_model::{Message, ProblemSubject, message};
 use millrace_problems::{Code, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -151,8 +150,8 @@ impl SchemaChecks {
         image: &Image,
         inputs: &Inputs,
         sound: Option<&Image>,
-    ) -> BTreeMap<(ProblemSubject, &'static str), String> {
-        let mut found = BTreeMap::<_, Vec<String>>::new();
+    ) -> BTreeMap<(ProblemSubject, &'static str), Message> {
+        let mut found = BTreeMap::<_, Vec<Message>>::new();
         for topic in Vec::from_iter(inputs.with_plugins()) {
             if sound.is_some_and(|sound| has_same_query(sound, image, topic)) {
                 continue;
@@ -174,8 +173,8 @@ impl SchemaChecks {
         }
         let more = found.len().saturating_sub(MAX_PLUGINS);
         let rest = (more > 0)
-            .then(|| ((ProblemSubject::Topics, NEXT_STEP), format!("{more} more plugins have the same problem")));
-        let cause = |all: Vec<String>| all.into_iter().take(MAX_FINDINGS).join(". ");
+            .then(|| ((ProblemSubject::Topics, NEXT_STEP), message!("{more} more plugins have the same problem")));
+        let cause = |all: Vec<Message>| Message::join(all.iter().take(MAX_FINDINGS), ". ");
         found.into_iter().take(MAX_PLUGINS).map(|(subject, all)| (subject, cause(all))).chain(rest).collect()
     }
 
