@@ -43,7 +43,7 @@ pub enum Fault {
     Stack,
     /// The answer is not valid for the records of the call.
     #[error("the plugin's answer is unusable: {0}")]
-    Answer(String),
+    Answer(Message),
     /// With this answer, the results would have more than this many bytes, or too many records. Earlier answers for the batch count, too.
     #[error("the plugin's results would have more than {} MiB or {MOST_RESULTS} records", .0 >> 20)]
     ResultSize(usize),

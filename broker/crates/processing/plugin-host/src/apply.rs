@@ -5,6 +5,7 @@ use crate::inline::{self, RunMode};
 use crate::records::{NULL, RecordLayout, Records, WORDS, skip_headers};
 use crate::threads::let_others_run;
 use crate::varint::Cursor;
+use millrace_model::Message;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::{varlong_len, write_varlong};
 use millrace_plugin_types::{Fault, MOST_RESULTS};
@@ -611,8 +612,9 @@ fn timestamp(words: &[u32; WORDS]) -> i64 {
     (u64::from(low) | u64::from(high) << 32).cast_signed()
 }
 
+/// The message must quote nothing of the answer but numbers.
 fn fault(message: String) -> Fault {
-    Fault::Answer(message)
+    Fault::Answer(Message::own(message))
 }
 
 #[cfg(test)]
@@ -662,7 +664,7 @@ mod tests {
             (vec![2, 0, 0], vec![], "a copy of record 2 is out of order"),
         ] {
             let refused = records.apply(4..6, &Answer::routes(copies, rejected), OnRejection::Drop, &mut out);
-            assert_eq!(refused, Err(Fault::Answer(reason.to_owned())));
+            assert_eq!(refused, Err(fault(reason.to_owned())));
             assert_eq!((out.count, out.routes.len()), (3, 4), "a refused answer leaves nothing");
         }
     }

@@ -10,6 +10,7 @@ use crate::cancel::CancelToken;
 use crate::keyed::{Entries, KeyedStore, Stores};
 use crate::records::{Records, WORDS};
 use millrace_model::record::write_varlong;
+use millrace_model::{Message, message};
 use millrace_plugin_types::Fault;
 
 /// No call of an aggregate has this many records.
@@ -66,7 +67,7 @@ impl Entries {
 
     pub(crate) fn report_late(&mut self, index: u32) -> Result<(), Fault> {
         if index >= MAX_RECORDS {
-            return Err(Fault::Answer(format!("the late record {index} is not in the call")));
+            return Err(Fault::Answer(message!("the late record {index} is not in the call")));
         }
         self.event_time.late.insert(index, self.time.saturating_sub(self.event_time.timestamp).max(0));
         Ok(())
@@ -158,13 +159,13 @@ impl Attachment {
             }
             woken.calls += 1;
             let parsed = record.parse(empty_record(time - woken.base_timestamp).into(), 1, woken.base_timestamp);
-            parsed.map_err(|error| Fault::Answer(error.to_string()))?;
+            parsed.map_err(|error| Fault::Answer(Message::of(&error)))?;
             state.lock().event_time.is_waking = true;
             let answer = self.call_with(stores, self.options().limits.time, cancel, &record, 0..1);
             state.lock().event_time.is_waking = false;
             let answer = answer?;
             if let Some(rejection) = answer.rejected().first() {
-                return Err(Fault::Answer(rejection.reason.clone()));
+                return Err(Fault::Answer(rejection.reason.clone().into()));
             }
             record.apply(0..1, &answer, OnRejection::Drop, &mut woken.emitted)?;
             state.accept();

@@ -90,7 +90,7 @@ impl<'a> Calls<'a> {
 
     /// Checks the results of the guest, and returns the changes that give them to their records.
     pub(crate) fn answer(&self, results: &Results) -> Result<Answer, Fault> {
-        let values = self.check(results).map_err(Fault::Answer)?;
+        let values = self.check(results).map_err(|reason| Fault::Answer(reason.into()))?;
         if self.requests.iter().all(|request| matches!(request, Request::Nothing)) {
             return Ok(Answer::UNCHANGED);
         }
@@ -243,7 +243,7 @@ mod tests {
             (results("1\n2\n", &[1, 0]), "the failed call 0 is unknown or out of order"),
             (results("1\n2\n", &[2]), "the failed call 2 is unknown or out of order"),
         ] {
-            assert_eq!(Calls::gather(&data, &index).answer(&answer), Err(Fault::Answer(fault.to_owned())));
+            assert_eq!(Calls::gather(&data, &index).answer(&answer), Err(Fault::Answer(fault.into())));
         }
     }
 }

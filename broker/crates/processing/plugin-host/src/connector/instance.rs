@@ -16,6 +16,7 @@ use crate::records::Records;
 use crate::state::State;
 use crate::time_limit::nanoseconds;
 use futures::future::BoxFuture;
+use millrace_model::message;
 use millrace_plugin_types::{ConnectorLimits, Fault, Field, FieldProblem, Grants};
 use rustix::time::ClockId;
 use std::any::Any;
@@ -83,7 +84,7 @@ impl Guest {
         P: ComponentNamedList + Lower + Send + Sync,
         R: ComponentNamedList + Lift + Send + Sync + 'static,
     {
-        let missing = || Fault::Answer(format!("it does not export {name} of {interface}"));
+        let missing = || Fault::Answer(message!("it does not export {name} of {interface}"));
         let instance = self.instance.ok_or_else(missing)?;
         let store = &mut self.store;
         let parent = instance.get_export_index(&mut *store, None, interface).ok_or_else(missing)?;
@@ -318,7 +319,7 @@ impl ConnectorInstance {
                             Ok(polled) => polled,
                             Err(failure) => return Ok(Err(Failure::from(failure))),
                         };
-                    polled.check().map_err(Fault::Answer)?;
+                    polled.check().map_err(|reason| Fault::Answer(reason.into()))?;
                     polled.rejected.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
                     let is_idle = polled.is_empty() && polled.offsets.is_empty() && polled.idle_ms > 0;
                     let paths = if is_idle { guest.watched_files().await? } else { Vec::new() };
@@ -380,7 +381,8 @@ impl ConnectorInstance {
                 let (mut answer,): (Result<Vec<Unconfirmed>, GuestFailure>,) =
                     guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
                 if let Ok(unconfirmed) = &mut answer {
-                    check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
+                    check_indexes(unconfirmed.iter().map(|it| it.index), records.len())
+                        .map_err(|reason| Fault::Answer(reason.into()))?;
                     unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
                 }
                 Ok(answer.map_err(Failure::from))

@@ -69,7 +69,7 @@ impl Requests {
     pub(super) fn end_call(&mut self) -> Result<(), Fault> {
         match self.schedule.take() {
             Some(schedule) if !schedule.has_ended() => {
-                Err(Fault::Answer("it has answered before `http.next` has returned nothing".to_owned()))
+                Err(Fault::Answer("it has answered before `http.next` has returned nothing".into()))
             }
             _ => Ok(()),
         }
