@@ -4,9 +4,7 @@ use super::handle::ClusterHandle;
 use super::messages::NodeRequest;
 use super::network::AskError;
 use futures::future::BoxFuture;
-use millrace_model::{
-    IntoOrdered as _, Message, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock,
-};
+use millrace_model::{IntoOrdered as _, Message, NodeId, Offset, ProblemSubject, TopicPartition, join_all, lock};
 use millrace_problems::{Code, Disks, Problem};
 use std::ops::Range;
 use std::time::Duration;

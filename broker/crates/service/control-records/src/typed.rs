@@ -111,7 +111,7 @@ impl Encoding {
             }
         }
         match refused.first() {
-            Some(first) => Err(IngestError::Refused(first.reason.to_string(), refused)),
+            Some(first) => Err(IngestError::Refused(first.reason.clone(), refused)),
             None => Ok(encoded),
         }
     }

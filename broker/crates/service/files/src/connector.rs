@@ -81,7 +81,9 @@ impl ConnectorFile {
     }
 
     /// Like [`Self::problem`], for a setting that a check has refused.
-    pub fn field_problem(&self, FieldProblem { field, reason, is_missing, of_plugin, .. }: &FieldProblem) -> Problem {
+    pub fn field_problem(&self, problem: &FieldProblem) -> Problem {
+        let FieldProblem { field, is_missing, of_plugin, .. } = problem;
+        let reason = problem.message();
         if let Some((config, lines)) = self.step_configs.get(field)
             && let Some(place) = of_plugin.as_deref().and_then(|reason| lines.place_named_by(config, reason))
         {

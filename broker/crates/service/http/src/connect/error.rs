@@ -79,7 +79,7 @@ impl From<ControlError> for RestError {
             }
             error => {
                 let answer = ErrorAnswer::from(error);
-                Self::of(crate::error::status(answer.kind), &answer.error)
+                Self(crate::error::status(answer.kind), answer.error)
             }
         }
     }

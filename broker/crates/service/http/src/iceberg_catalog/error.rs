@@ -51,7 +51,7 @@ impl From<ApiError> for RestError {
             500.. => "ServiceFailureException",
             _ => "BadRequestException",
         };
-        Self { kind: answer.kind, name, message: Message::of(&answer.error) }
+        Self { kind: answer.kind, name, message: answer.error }
     }
 }
 

@@ -17,7 +17,8 @@ use serde_json::json;
 pub struct RestError(StatusCode, u32, Message);
 
 impl RestError {
-    /// Returns an error with any status and code. The text is not searched for hidden topics, so it must quote only the request.
+    /// Returns an error with any status and code. The text is not searched for hidden topics, so it must quote only
+    /// the request.
     pub fn new(status: StatusCode, code: u32, message: impl Into<String>) -> Self {
         Self(status, code, Message::own(message.into()))
     }
@@ -59,8 +60,8 @@ impl IntoResponse for RestError {
 impl From<ApiError> for RestError {
     fn from(ApiError(answer): ApiError) -> Self {
         match crate::error::status(answer.kind) {
-            StatusCode::FORBIDDEN => Self::of(40301, Message::of(&answer.error)),
-            status => Self(status, status.as_u16().into(), Message::of(&answer.error)),
+            StatusCode::FORBIDDEN => Self::of(40301, answer.error),
+            status => Self(status, status.as_u16().into(), answer.error),
         }
     }
 }

@@ -109,12 +109,9 @@ impl SchemaChecks {
                 for (at, plugin) in wanted.file.plugins.iter().enumerate() {
                     let (findings, values) = self.findings(&planned, topic, at).await;
                     is_new |= values.written.as_ref().is_some_and(|(_, it)| is_unregistered(image, it));
-                    plan.warnings.extend(findings.conflicts.iter().chain(&findings.warnings).map(Message::to_string));
-                    problems
-                        .extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem_with(&reason)));
-                    problems.extend(
-                        findings.refusal_of_tags.map(|reason| plugin.place_of_key("tags").problem_with(&reason)),
-                    );
+                    plan.warnings.extend(findings.conflicts.into_iter().chain(findings.warnings));
+                    problems.extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem(reason)));
+                    problems.extend(findings.refusal_of_tags.map(|reason| plugin.place_of_key("tags").problem(reason)));
                 }
                 match is_new {
                     true => Problems::check(problems)?,
