@@ -23,6 +23,7 @@ mod audit;
 mod audited_reads;
 mod caller_sdks;
 mod callers;
+mod common_words;
 mod connections;
 mod console_login;
 mod cost;

@@ -6,7 +6,7 @@
 mod files;
 mod operations;
 mod oracle;
-mod world;
+pub mod world;
 
 use std::fs;
 
