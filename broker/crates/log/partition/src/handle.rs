@@ -239,6 +239,11 @@ impl PartitionHandle {
         Waiting { partition: self.clone(), number, is_replica: false }
     }
 
+    /// Like [`Self::wait`], but each later change is reported to `changes`.
+    pub fn watch(&self, changes: &Arc<crate::Changes>) -> Waiting {
+        self.wait(&changes.waiter(self.id()))
+    }
+
     /// Appends a batch. The order of these calls determines the order in the log, not the order in which their results are
     /// awaited. If neither a plugin nor a sync has to be awaited, the result is available immediately.
     ///

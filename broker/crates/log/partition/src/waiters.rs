@@ -45,7 +45,7 @@ pub struct Waiter {
     reports_to: Option<(Arc<Changes>, TopicPartition)>,
 }
 
-/// Collects which of the idle partitions of a follower's fetch session have changed.
+/// Collects which of many idle partitions have changed: those of a follower's fetch session, or those of a reader on this node.
 #[derive(Debug, Default)]
 pub struct Changes {
     notify: Notify,
@@ -65,12 +65,23 @@ impl Changes {
         self.notify.notified().await;
     }
 
+    /// Waits until [`Self::take`] has a partition to return. Dropping the future loses nothing.
+    pub async fn any(&self) {
+        while lock(&self.partitions).is_empty() {
+            self.woken().await;
+        }
+    }
+
+    /// Returns the partitions that have changed since the last call.
+    pub fn take(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut *lock(&self.partitions))
+    }
+
     /// Records that the follower fetches. Calls `resume` with each partition that has changed since the last call. It
     /// must drop the [`IdleFollower`](super::IdleFollower). For the other partitions, the follower is caught up.
     pub fn fetched(&self, follower: NodeId, resume: impl FnMut(TopicPartition)) {
         let now = Instant::now();
-        let changed = std::mem::take(&mut *lock(&self.partitions));
-        changed.into_iter().for_each(resume);
+        self.take().into_iter().for_each(resume);
         *lock(&self.caught_up) = Some((follower, now));
     }
 
@@ -175,6 +186,21 @@ mod tests {
         assert!(is_woken());
         waiters.wake();
         assert!(is_woken(), "later appends wake at once");
+    }
+
+    #[test]
+    fn only_the_partitions_that_have_changed_are_collected() {
+        use millrace_model::{PartitionId, TopicId};
+        let at = |index| TopicPartition { topic: TopicId::NIL, partition: PartitionId::new(index) };
+        let changes = Arc::<Changes>::default();
+        let quiet = Waiters::default();
+        let busy = Waiters::default();
+        quiet.add(&changes.waiter(at(0)));
+        busy.add(&changes.waiter(at(1)));
+        busy.wake();
+        assert!(changes.any().now_or_never().is_some());
+        assert_eq!(changes.take(), BTreeSet::from([at(1)]));
+        assert!(changes.any().now_or_never().is_none(), "the wake of a change that was taken ends no wait");
     }
 
     #[tokio::test]

@@ -1,10 +1,20 @@
 //! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
 //!
-//! Without a backlog, the fetches from a leader keep a [`Pace`], so that the records of a steady load share their rounds.
+//! ```text
+//! resting ──its log changes──▶ unasked ──its leader has no fetch──▶ in a fetch
+//!    ▲                          │  ▲                                   │
+//!    └── at the end of a log ───┘  └───────── the fetch ends ──────────┘
+//!        that this node leads
+//! ```
+//!
+//! Invariant: a partition is in exactly one of these states. So a fetch at this node has only the partitions with new records.
+//!
+//! Without a backlog, the fetches from a leader keep a [`Pace`], so that the records of a busy topic share their rounds.
 
 use crate::error::TaskError;
 use crate::fetch::{Fetched, LeaderResponse, boundary, fetch};
 use crate::idle::long_fetch_ms;
+use crate::local_logs::LocalLogs;
 use crate::owner::Owner;
 use crate::retry::{retried, retries};
 use crate::run_starts::RunStarts;
@@ -15,7 +25,8 @@ use millrace_client::{FetchOptions, FetchPosition, GroupOffset, OffsetSpec, Part
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_dead_letters::inbox;
 use millrace_metadata::{Connector, CutSince, Image, Partition, Topic};
-use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, TopicPartition};
+use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, TopicPartition, duration_of};
+use millrace_partition::PartitionHandle;
 use millrace_plugin_host::connector::{Failure, Position};
 use millrace_shares::Tenant;
 use millrace_topic_io::{Pace, TopicIo};
@@ -24,11 +35,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 const FETCH: FetchOptions = FetchOptions { max_wait_ms: 2000, max_bytes: 4 << 20, ..FetchOptions::COMMITTED };
-/// The wait of a fetch while a partition is urgent.
+/// The wait of a fetch while a partition is urgent, or while others rest.
 const SHORT_WAIT_MS: i32 = 20;
+/// The interval of the rounds of a busy sink. It is below the 5 ms for which producers linger by default, so their requests pass at once.
+const ROUND: Duration = Duration::from_millis(3);
 
 /// The time after which operators are shown why a partition cannot be fetched. Shorter failures are usual while its leader changes.
 const REPORTED: Duration = Duration::from_secs(10);
@@ -70,7 +83,9 @@ pub(crate) struct Assigned {
     pub is_tentative: bool,
     /// Whether the last fetch found no further records.
     pub is_at_end: bool,
-    /// The last stable offset as of that fetch.
+    /// Whether it found none although the log has some.
+    is_withheld: bool,
+    /// The last stable offset as of that fetch, or as of the beginning of the watch of its log.
     stable_end: Offset,
     /// Whether the target takes no more of its records, although the task goes on.
     is_stopped: bool,
@@ -169,7 +184,14 @@ pub(crate) struct Feed {
     pub queued_fetch_bytes: i32,
     /// The index of the metadata for which the partitions were last compared.
     index: u64,
+    /// The same for the leaders of the open fetches.
+    leaders_index: u64,
+    /// The index of the last metadata in which no log had a new cut.
+    uncut_index: Option<u64>,
     pub partitions: BTreeMap<TopicPartition, Assigned>,
+    /// The partitions that neither rest nor are in a fetch.
+    unasked: BTreeSet<TopicPartition>,
+    local_logs: LocalLogs,
     fetches: JoinSet<(NodeId, LeaderResponse)>,
     asked: BTreeMap<NodeId, OpenFetch>,
     paces: BTreeMap<NodeId, Arc<Mutex<Pace>>>,
@@ -257,7 +279,11 @@ impl Feed {
             queued_fetch_bytes: i32::MAX,
             ids: BTreeMap::new(),
             index: 0,
+            leaders_index: 0,
+            uncut_index: None,
             partitions: BTreeMap::new(),
+            unasked: BTreeSet::new(),
+            local_logs: LocalLogs::new(Pace::with_interval(ROUND)),
             fetches: JoinSet::new(),
             asked: BTreeMap::new(),
             paces: BTreeMap::new(),
@@ -266,6 +292,7 @@ impl Feed {
         while let Err(error) = feed.assign(settings.begins_at_end).await {
             retries.after(error).await?;
         }
+        feed.unasked.extend(feed.partitions.keys().copied());
         feed.check_rights().map_err(|denied| worker.owner.stop(denied))?;
         Ok(feed)
     }
@@ -354,6 +381,7 @@ impl Feed {
                 saved_cut_epoch: found.filter(|offset| is_saved_by_task(offset)).map(|offset| offset.leader_epoch),
                 is_tentative,
                 is_at_end: false,
+                is_withheld: false,
                 stable_end: next,
                 is_stopped: false,
                 error: None,
@@ -442,10 +470,14 @@ impl Feed {
 
     /// Returns true if a log may have lost records since the task got it. The group then knows where to continue. A table compares
     /// its own offsets with the log.
-    pub fn has_new_cut(&self) -> bool {
+    pub fn has_new_cut(&mut self) -> bool {
         let image = self.io.cluster.image();
-        !self.is_for_tables()
-            && self.partitions.iter().any(|(at, partition)| partition.new_cut(&image, *at) != CutSince::Never)
+        if self.is_for_tables() || self.uncut_index == Some(image.index()) {
+            return false;
+        }
+        let has_cut = self.partitions.iter().any(|(at, partition)| partition.new_cut(&image, *at) != CutSince::Never);
+        self.uncut_index = (!has_cut).then(|| image.index());
+        has_cut
     }
 
     /// Returns true if the task now has other partitions.
@@ -507,12 +539,24 @@ impl Feed {
         }
     }
 
-    /// Waits for the next fetch to end. Dropping the future loses nothing.
+    /// Waits for the next fetch to end, or until there is a reason to ask the leaders again. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Vec<Fetched>, Failure> {
-        let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
+        let longest_wait = duration_of(long_fetch_ms(self.io.clock.monotonic_ns()));
+        let ended = tokio::select! {
+            biased;
+            changed = self.local_logs.changed() => {
+                self.wake(changed);
+                return Ok(Vec::new());
+            }
+            Some(ended) = self.fetches.join_next() => ended,
+            // A right can end without a change of the metadata, so a task without fetches has to look, too.
+            () = sleep(longest_wait) => return Ok(Vec::new()),
+        };
         let (leader, LeaderResponse { answers, stable_ends }) = ended.map_err(Failure::retriable)?;
         let mut fetched = Vec::new();
-        self.asked.remove(&leader);
+        if let Some(open) = self.asked.remove(&leader) {
+            self.unasked.extend(open.partitions.into_keys());
+        }
         for (at, end) in stable_ends {
             self.partitions.entry(at).and_modify(|partition| partition.stable_end = end);
         }
@@ -520,7 +564,8 @@ impl Feed {
             let Some(partition) = self.partitions.get_mut(&at).filter(|it| !it.is_stopped) else { continue };
             partition.is_at_end = matches!(answer, Ok(None));
             // A leader that still waits for the bucket returns neither records nor an error. The last error stays.
-            if partition.is_at_end && partition.fetch_position().0 < partition.stable_end {
+            partition.is_withheld = partition.is_at_end && partition.fetch_position().0 < partition.stable_end;
+            if partition.is_withheld {
                 continue;
             }
             let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
@@ -536,65 +581,162 @@ impl Feed {
         })
     }
 
-    /// Begins a fetch at each leader that has none. It reads on after `fetched`, and leaves out partitions that are held.
-    pub fn ask_leaders(&mut self, fetched: &[Fetched], is_held: impl Fn(&Self, &TopicPartition) -> bool) {
-        let (image, mut leaders) = (self.io.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
-        // A partition that has got another leader must not wait until a long fetch of the old or the new leader ends.
-        let is_misplaced = |at: &TopicPartition| {
-            let Some(leader) = leader_of(&image, *at).filter(|_| !is_held(self, at)) else { return false };
-            self.asked.iter().any(|(node, open)| open.is_long && (*node == leader) != open.partitions.contains_key(at))
+    /// Has these partitions fetched again, unless a fetch has them already.
+    fn wake(&mut self, partitions: BTreeSet<TopicPartition>) {
+        for at in partitions {
+            if !self.asked.values().any(|open| open.partitions.contains_key(&at)) {
+                self.unasked.insert(at);
+            }
+        }
+    }
+
+    /// Returns the log of a partition if this node leads it, and if a fetch would get its next records without a wait.
+    fn ready_log(&self, at: TopicPartition) -> Option<PartitionHandle> {
+        let partition = self.partitions.get(&at)?;
+        // A view has no replicas of its own.
+        let log = self.io.partitions.replica(at)?;
+        let is_ready = partition.error.is_none()
+            && !partition.is_withheld
+            && log.is_leader()
+            && partition.next <= log.last_stable_offset()
+            && !log.is_in_history(partition.next);
+        is_ready.then_some(log)
+    }
+
+    /// Lets those of these partitions rest that have no further records. This node must be their leader, and have no fetch.
+    ///
+    /// Returns false if the fetch of one may wait. It would hold up the others, so then none rests, and all share that fetch.
+    fn rest_at_end(&mut self, local: &[TopicPartition]) -> bool {
+        let logs: Option<Vec<_>> = local.iter().map(|at| self.ready_log(*at)).collect();
+        let Some(logs) = logs else {
+            let resting = self.local_logs.forget_all();
+            self.wake(resting);
+            return false;
         };
+        for log in logs {
+            let Some(partition) = self.partitions.get_mut(&log.id()) else { continue };
+            // The later records of a log that is watched already are among its changes, and wait for the next round.
+            if let Some(stable_end) = self.local_logs.watch(&log) {
+                partition.stable_end = stable_end;
+            }
+            // The leadership may have ended before the watch began.
+            if partition.next == partition.stable_end && log.is_leader() {
+                partition.is_at_end = true;
+                self.unasked.remove(&log.id());
+            }
+        }
+        true
+    }
+
+    /// Returns the partitions that need a fetch, with their leaders.
+    fn due_partitions(
+        &self,
+        image: &Image,
+        is_held: &dyn Fn(&Self, &TopicPartition) -> bool,
+    ) -> Vec<(TopicPartition, NodeId)> {
+        let free = self.unasked.iter().filter(|at| !is_held(self, at));
+        free.filter_map(|at| Some((*at, leader_of(image, *at)?))).collect()
+    }
+
+    /// Returns true if the open fetches would delay a partition, or read it at a wrong offset.
+    fn has_stale_fetches(&mut self, image: &Image, due: &[(TopicPartition, NodeId)]) -> bool {
+        // A partition that has got another leader must not wait until a fetch of the old or the new leader ends.
+        let has_new_metadata = std::mem::replace(&mut self.leaders_index, image.index()) != image.index();
+        let has_lost_partition = |node: &NodeId, open: &OpenFetch| {
+            open.partitions.keys().filter_map(|at| leader_of(image, *at)).any(|leader| leader != *node)
+        };
+        if has_new_metadata && self.asked.iter().any(|(node, open)| has_lost_partition(node, open)) {
+            return true;
+        }
+        if due.iter().filter_map(|(_, leader)| self.asked.get(leader)).any(|open| open.is_long) {
+            return true;
+        }
+        // Only the fetches for tables begin before the target has the earlier records, or are awaited by other partitions.
+        if !self.is_for_tables() {
+            return false;
+        }
         // The target may have taken fewer records than a fetch has assumed.
         let mut offsets = self.asked.values().flat_map(|open| &open.partitions);
         let is_ahead =
-            offsets.any(|(at, from)| self.partitions.get(at).is_some_and(|it| it.fetch_position().0 != *from));
-        let awaited = self.partitions.iter().filter(|(_, it)| it.is_urgent && !it.is_queue_full);
-        let is_slow = awaited.filter_map(|(at, _)| self.asked.get(&leader_of(&image, *at)?)).any(|it| !it.is_short);
-        if is_ahead
-            || is_slow
-            || self.asked.values().any(|open| open.is_long) && self.partitions.keys().any(is_misplaced)
-        {
+            offsets.any(|(at, from)| self.partitions.get(at).is_some_and(|known| known.fetch_position().0 != *from));
+        let awaited = self.partitions.iter().filter(|(_, partition)| partition.is_urgent && !partition.is_queue_full);
+        is_ahead || awaited.filter_map(|(at, _)| self.asked.get(&leader_of(image, *at)?)).any(|open| !open.is_short)
+    }
+
+    /// Begins a fetch at each leader that has none. It reads on after `fetched`, and leaves out partitions that are held.
+    pub fn ask_leaders(&mut self, fetched: &[Fetched], is_held: &dyn Fn(&Self, &TopicPartition) -> bool) {
+        let image = self.io.cluster.image();
+        let node = self.io.cluster.node_id();
+        let mut due = self.due_partitions(&image, is_held);
+        if self.has_stale_fetches(&image, &due) {
             self.fetches = JoinSet::new();
-            self.asked.clear();
+            for open in std::mem::take(&mut self.asked).into_values() {
+                self.unasked.extend(open.partitions.into_keys());
+            }
+            due = self.due_partitions(&image, is_held);
         }
-        let busy: BTreeSet<_> = self.asked.values().flat_map(|open| open.partitions.keys()).into_set();
-        let ends = fetched.iter().map(|it| (it.at, (it.chunk.next, it.chunk.last_epoch))).into_map();
-        for (at, partition) in
-            self.partitions.iter().filter(|(at, it)| !it.is_queue_full && !busy.contains(at) && !is_held(self, at))
-        {
-            if let Some(leader) = leader_of(&image, *at).filter(|leader| !self.asked.contains_key(leader)) {
-                let (offset, last_epoch) = ends.get(at).copied().unwrap_or(partition.fetch_position());
-                let topic = Arc::clone(&partition.topic);
-                let partition = PartitionRef { topic, topic_id: at.topic, index: at.partition };
-                leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch });
+        let mut are_local_ready = false;
+        if !self.is_for_tables() && !self.asked.contains_key(&node) {
+            let local = Vec::from_iter(due.iter().filter(|(_, leader)| *leader == node).map(|(at, _)| *at));
+            are_local_ready = self.rest_at_end(&local);
+            if !local.is_empty() {
+                due = self.due_partitions(&image, is_held);
             }
         }
-        let is_long = self.is_at_end();
-        let max_wait_ms = if is_long { long_fetch_ms(self.io.clock.monotonic_ns()) } else { FETCH.max_wait_ms };
-        let is_short = self.partitions.values().any(|it| it.is_urgent);
-        let mut options = FetchOptions { max_wait_ms: if is_short { SHORT_WAIT_MS } else { max_wait_ms }, ..FETCH };
-        if self.partitions.values().any(|it| it.queued_until.is_some_and(|(end, _)| end > it.next)) {
+
+        let ends = fetched.iter().map(|one| (one.at, (one.chunk.next, one.chunk.last_epoch))).into_map();
+        let mut leaders = BTreeMap::<NodeId, Vec<_>>::new();
+        for (at, leader) in due {
+            let Some(partition) = self.partitions.get(&at) else { continue };
+            if partition.is_queue_full || self.asked.contains_key(&leader) {
+                continue;
+            }
+            let (offset, last_epoch) = ends.get(&at).copied().unwrap_or(partition.fetch_position());
+            let topic = Arc::clone(&partition.topic);
+            let partition = PartitionRef { topic, topic_id: at.topic, index: at.partition };
+            leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch });
+            self.unasked.remove(&at);
+        }
+        for (leader, wanted) in leaders {
+            self.ask(leader, wanted, leader == node && are_local_ready);
+        }
+    }
+
+    /// Begins a fetch. If it `is_ready`, its partitions are known to have records, and have waited for their round.
+    fn ask(&mut self, leader: NodeId, mut wanted: Vec<FetchPosition>, is_ready: bool) {
+        let is_long = !is_ready && self.is_at_end();
+        let is_short = is_ready || self.partitions.values().any(|partition| partition.is_urgent);
+        let mut options = FETCH;
+        if is_short {
+            options.max_wait_ms = SHORT_WAIT_MS;
+        } else if is_long {
+            options.max_wait_ms = long_fetch_ms(self.io.clock.monotonic_ns());
+        }
+        let has_queue = |partition: &Assigned| partition.queued_until.is_some_and(|(end, _)| end > partition.next);
+        if self.is_for_tables() && self.partitions.values().any(has_queue) {
             options.partition_max_bytes = options.partition_max_bytes.min(self.queued_fetch_bytes);
         }
-        for (leader, mut wanted) in leaders {
-            self.turn += 1;
-            let first = self.turn % wanted.len();
-            wanted.rotate_left(first);
-            let partitions = wanted.iter().map(|it| (it.partition.id(), it.offset)).into_map();
-            self.asked.insert(leader, OpenFetch { partitions, is_long, is_short });
-            let io = Arc::clone(&self.io);
-            let most = self.most;
-            // A view can show each principal other records.
-            let client = io.client.acting_for(&self.owner.caller);
-            let pace =
-                (!is_short && !self.has_backlog(&wanted)).then(|| Arc::clone(self.paces.entry(leader).or_default()));
-            let fetching = Box::pin(async move {
-                if let Some(pace) = pace {
-                    pace.lock().await.wait().await;
-                }
-                (leader, fetch(&io, &client, leader, &wanted, options, most).await)
-            });
-            self.fetches.spawn(Tenant::current().run(fetching));
-        }
+        self.turn += 1;
+        let first = self.turn % wanted.len();
+        wanted.rotate_left(first);
+        let partitions = wanted.iter().map(|position| (position.partition.id(), position.offset)).into_map();
+        self.asked.insert(leader, OpenFetch { partitions, is_long, is_short });
+
+        // A table shows its records only after a commit, so shorter rounds would gain nothing.
+        let interval = if self.is_for_tables() { Pace::INTERVAL } else { ROUND };
+        let new_pace = || Arc::new(Mutex::new(Pace::with_interval(interval)));
+        let is_paced = !is_short && !self.has_backlog(&wanted);
+        let pace = is_paced.then(|| Arc::clone(self.paces.entry(leader).or_insert_with(new_pace)));
+        let io = Arc::clone(&self.io);
+        let most = self.most;
+        // A view can show each principal other records.
+        let client = io.client.acting_for(&self.owner.caller);
+        let fetching = Box::pin(async move {
+            if let Some(pace) = pace {
+                pace.lock().await.wait().await;
+            }
+            (leader, fetch(&io, &client, leader, &wanted, options, most).await)
+        });
+        self.fetches.spawn(Tenant::current().run(fetching));
     }
 }

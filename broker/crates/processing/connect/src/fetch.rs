@@ -6,7 +6,7 @@ use millrace_model::control::Marker;
 use millrace_model::{Batch, NodeId, Offset, ProducerId, TopicPartition};
 use millrace_protocol::ErrorCode;
 use millrace_topic_io::chunk::{self, Chunk};
-use millrace_topic_io::{TopicError, TopicIo};
+use millrace_topic_io::{SMALL_JOB, TopicError, TopicIo};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -140,13 +140,24 @@ impl LeaderResponse {
         }
         // To wake another thread costs more than a few records do, so the partitions share a job.
         while !unmerged.is_empty() {
+            let bytes = plain_bytes(&unmerged);
             let job = move || (merge_some(&mut unmerged, most), unmerged);
             let merged;
-            (merged, unmerged) = io.compute(job).await?;
+            (merged, unmerged) = io.compute_for(bytes, job).await?;
             self.answers.extend(merged);
         }
         Ok(())
     }
+}
+
+/// Returns the size of the records in responses. Those that are compressed can have any size.
+fn plain_bytes(responses: &[(TopicPartition, Offset, FetchedPartition)]) -> usize {
+    let bytes: usize = responses.iter().map(|(.., data)| data.records.len()).sum();
+    if bytes > SMALL_JOB {
+        return bytes;
+    }
+    let batches = responses.iter().flat_map(|(.., data)| Batch::all(data.records.clone()).map_while(Result::ok));
+    chunk::plain_bytes(&Vec::from_iter(batches))
 }
 
 /// Takes responses from the list, each with the offset of its fetch, until their records are enough for one job.

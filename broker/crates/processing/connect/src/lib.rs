@@ -12,7 +12,7 @@
 //! ```text
 //! operations   admin, check, redrive, supervisor, lifecycle, classes
 //! classes      wasm with source and wasm_sink; mirror; iceberg; class
-//! sinks        sink, delivery, target, feed, fetch, run_starts, tolerance
+//! sinks        sink, delivery, target, feed, fetch, local_logs, run_starts, tolerance
 //! one run      worker, connectors, lake, attempt, transforms, typed
 //! parts        routing, rows, record_schema, convert, ledger, offsets, topics, owner, dial, retry, idle, catch_up, error
 //! ```
@@ -80,6 +80,7 @@ mod idle;
 mod lake;
 mod ledger;
 mod lifecycle;
+mod local_logs;
 mod mirror;
 mod needed_grants;
 mod offsets;

@@ -162,7 +162,7 @@ impl<'a> SinkTask<'a> {
     /// Begins the fetches for the next records, as if the target had taken these.
     fn fetch_after(&mut self, fetched: &[Fetched]) {
         if self.waiting.len() < MAX_WAITING {
-            self.feed.ask_leaders(fetched, |feed, at| self.waiting.contains_key(at) || self.target.holds(feed, at));
+            self.feed.ask_leaders(fetched, &|feed, at| self.waiting.contains_key(at) || self.target.holds(feed, at));
         }
     }
 

@@ -83,7 +83,7 @@ pub fn read<'a>(
 }
 
 /// Returns the size of batches. One that is compressed can have any size.
-fn plain_bytes(batches: &[Batch]) -> usize {
+pub fn plain_bytes(batches: &[Batch]) -> usize {
     let is_plain = |batch: &Batch| matches!(Compression::of(batch.header().attributes), Ok(Compression::None));
     if batches.iter().all(is_plain) { batches.iter().map(|batch| batch.bytes().len()).sum() } else { usize::MAX }
 }

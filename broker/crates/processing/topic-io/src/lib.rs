@@ -30,7 +30,7 @@ use millrace_partition::Partitions;
 use std::sync::Arc;
 
 /// The bytes of records that take no longer to copy than a small request takes.
-const SMALL_JOB: usize = 16 << 10;
+pub const SMALL_JOB: usize = 16 << 10;
 
 /// Reads, writes and creates the topics of this node's cluster.
 #[derive(Debug)]
