@@ -246,6 +246,61 @@ fn each_record_is_in_exactly_one_finished_file_despite_kills() {
 }
 
 #[test]
+fn records_in_any_partition_wake_a_sink_and_reach_its_file_once() {
+    const PARTITIONS: i32 = 20;
+    let options = Options { config: vec![("num.partitions".into(), PARTITIONS.to_string())], ..Options::default() };
+    let broker = Broker::with(options);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("out");
+    let config = json!({"connector.class": "file-sink", "topics": "t", "file": file, "grants.write": directory.path()});
+    let mut expected = Vec::new();
+    for (round, partitions) in [0..PARTITIONS, 7..8, 7..8, 3..12, 19..20].into_iter().enumerate() {
+        let value = |partition: i32| format!("{round}-{partition:02}");
+        let record = |partition: i32| Record::new(None, Some(value(partition).as_bytes()), 1).on(partition);
+        produce(&broker.bootstrap(), "t", &Vec::from_iter(partitions.clone().map(record)));
+        expected.extend(partitions.map(value));
+        if round == 0 {
+            deploy(broker.http(), "export", config.clone());
+        }
+        let read = || fs::read_to_string(&file).unwrap_or_default();
+        let text = until(read, |text| text.matches('\n').count() >= expected.len());
+        let mut written = Vec::from_iter(text.lines());
+        written.sort_unstable();
+        assert_eq!(written, expected);
+    }
+    let saved = || -> u64 {
+        let answer = rest(broker.http(), "GET", "/connectors/export/offsets", None).1;
+        let offsets = answer["offsets"].as_array().unwrap();
+        offsets.iter().map(|entry| entry["offset"]["kafka_offset"].as_u64().unwrap()).sum()
+    };
+    until(saved, |sum| *sum == expected.len() as u64);
+}
+
+#[test]
+fn a_partition_that_waits_for_another_attempt_holds_up_no_other_of_its_round() {
+    let options = Options { config: vec![("num.partitions".into(), "3".into())], ..Options::default() };
+    let broker = Broker::with(options);
+    runtime::push_scripted(broker.http());
+    let write = |values: &[(&str, i32)]| {
+        let record = |(value, partition): &(&str, i32)| Record::new(None, Some(value.as_bytes()), 1).on(*partition);
+        produce(&broker.bootstrap(), "t", &Vec::from_iter(values.iter().map(record)));
+    };
+    let target = runtime::Target::new();
+    let sorted = |count: usize| {
+        let mut values = target.values(count);
+        values.sort_unstable();
+        values
+    };
+    write(&[("a", 0), ("retry", 1), ("b", 1), ("c", 2)]);
+    deploy(broker.http(), "out", target.config(json!({"topics": "t"})));
+    assert_eq!(sorted(2), ["a", "c"]);
+    write(&[("d", 1), ("e", 2)]);
+    assert_eq!(sorted(3), ["a", "c", "e"]);
+    target.accept();
+    assert_eq!(sorted(6), ["a", "b", "c", "d", "e", "retry"]);
+}
+
+#[test]
 fn files_are_partitioned_by_the_time_of_their_records() {
     let (broker, directory) = (Broker::start(), tempfile::tempdir().unwrap());
     let records = [("a", 1_767_225_599_999), ("b", 1_767_225_600_000), ("c", 1_767_225_599_000)];

@@ -34,6 +34,8 @@ pub const FIELDS: &[Field] = &[
     )
     .default("'date'=YYYY-MM-dd/'hour'=HH"),
     Field::integer("max.open.files", "The most unfinished files of a task.").default("1000"),
+    Field::boolean("put.rounds", "Whether each round ends with a call without records. The broker sets it.")
+        .default("false"),
 ];
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -59,6 +61,7 @@ pub struct Config {
     partition_by: PartitionBy,
     path_format: String,
     pub max_open_files: usize,
+    pub put_rounds: bool,
 }
 
 pub enum Target {

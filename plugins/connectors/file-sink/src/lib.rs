@@ -61,6 +61,8 @@ impl Sink for FileSink {
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
         match self {
             Self::Single(file) => file.put(records, unconfirmed),
+            // The end of a round means nothing to files that appear only when they are finished.
+            Self::Rolling(_) if records.offsets.is_empty() => Ok(()),
             Self::Rolling(files) => files.put(records, unconfirmed),
         }
     }

@@ -20,6 +20,8 @@ pub struct SingleFile {
     table: Option<Table>,
     lines: Vec<u8>,
     is_synced: bool,
+    /// Whether lines wait for the end of their round, so that all partitions share one write.
+    has_rounds: bool,
 }
 
 /// Returns true if the file ends within a line, as it may after a crash.
@@ -86,13 +88,17 @@ impl SingleFile {
         }
         let is_torn = File::open(&path).and_then(is_torn).map_err(failed("read", &path))?;
         let lines = Vec::from_iter(is_torn.then_some(b'\n'));
-        Ok(Self { path, file, format: config.format, table, lines, is_synced: true })
+        Ok(Self { path, file, format: config.format, table, lines, is_synced: true, has_rounds: config.put_rounds })
     }
 
     pub fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
+        if records.offsets.is_empty() {
+            return self.write();
+        }
         // A rotation may have truncated the file.
-        let mut needs_header =
-            self.table.is_some() && self.file.metadata().map_err(failed("read", &self.path))?.len() == 0;
+        let mut needs_header = self.table.is_some()
+            && self.lines.is_empty()
+            && self.file.metadata().map_err(failed("read", &self.path))?.len() == 0;
         for (index, (offset, record)) in records.iter().enumerate() {
             match &mut self.table {
                 None => self.format.write(&mut self.lines, &records, offset, record),
@@ -105,7 +111,7 @@ impl SingleFile {
                 self.write()?;
             }
         }
-        self.write()
+        if self.has_rounds { Ok(()) } else { self.write() }
     }
 
     fn write(&mut self) -> Result<(), Error> {
@@ -116,6 +122,10 @@ impl SingleFile {
     }
 
     pub fn flush(&mut self) -> Result<(), Error> {
+        // Otherwise a config that sets `put.rounds` would lose lines on a broker that ends no rounds.
+        if !self.lines.is_empty() {
+            self.write()?;
+        }
         if !std::mem::replace(&mut self.is_synced, true) {
             self.file.sync_data().map_err(failed("sync", &self.path))?;
         }

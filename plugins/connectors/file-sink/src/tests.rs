@@ -57,6 +57,34 @@ fn lines_are_appended_after_a_torn_one() {
 }
 
 #[test]
+fn the_partitions_of_a_round_are_written_at_its_end_or_by_a_flush() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("out");
+    let written = || fs::read_to_string(&path).unwrap();
+    let mut sink = open(("file", &path), &[("put.rounds", "true")]);
+    put(&mut sink, 0, &[0, 1]).unwrap();
+    put(&mut sink, 1, &[7]).unwrap();
+    assert_eq!(written(), "");
+    put(&mut sink, 1, &[]).unwrap();
+    assert_eq!(written(), "0\n1\n7\n");
+    put(&mut sink, 0, &[2]).unwrap();
+    assert_eq!(sink.flush(false), Ok(Vec::new()));
+    assert_eq!(written(), "0\n1\n7\n2\n");
+}
+
+#[test]
+fn a_round_of_csv_has_one_header_row() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("out");
+    let mut sink = open(("file", &path), &[("format", "csv"), ("put.rounds", "true")]);
+    let batch = TestBatch::from([TestRecord::new().value(r#"{"a":1}"#)]);
+    put_batch(&mut sink, 0, &[0], &batch).unwrap();
+    put_batch(&mut sink, 1, &[0], &batch).unwrap();
+    put(&mut sink, 1, &[]).unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), "\u{feff}\"a\"\r\n1\r\n1\r\n");
+}
+
+#[test]
 fn an_envelope_keeps_any_bytes_in_one_line() {
     let line = |format: format::Format, record: TestRecord| {
         let (batch, mut out) = (TestBatch::from([record.timestamp(5)]), Vec::new());

@@ -13,7 +13,7 @@ use millrace_metadata::{ConnectorKind, Settings};
 use millrace_model::Timestamp;
 use millrace_model::record::NewRecord;
 use millrace_plugin_host::connector::{
-    ConnectorInstance, ConnectorOptions, Failure, Outcome, Polled, Position, SourceOffset, TaskSetup,
+    ConnectorInstance, ConnectorOptions, Failure, Outcome, Polled, Position, SinkBatch, SourceOffset, TaskSetup,
 };
 use millrace_plugin_host::{Direction, Plugin, Runtime, RuntimeOptions};
 use millrace_plugin_types::FieldProblem;
@@ -200,7 +200,8 @@ impl LocalConnector {
                 *next = offset.saturating_add(1);
                 offsets.push(offset);
             }
-            let unconfirmed = sink.put((topic.into(), partition), offsets, encode(batch)?).await.map_err(failed)?;
+            let offered = SinkBatch { topic: topic.into(), partition, offsets, records: encode(batch)? };
+            let unconfirmed = sink.put(offered).await.map_err(failed)?;
             results.extend((0..batch.len()).map(|at| match unconfirmed.iter().find(|it| it.index as usize == at) {
                 None => json!({"confirmed": true}),
                 Some(it) if it.outcome == Outcome::Rejected => json!({"rejected": it.reason}),

@@ -9,6 +9,9 @@ use std::sync::Arc;
 /// it can keep the offsets of several topics that have one target.
 pub(crate) const ALIASES: &str = "topic.alias.";
 
+/// A sink that defines this setting finds `true` in it, and gets a `put` without records at the end of each round.
+pub(crate) const ROUNDS: &str = "put.rounds";
+
 /// What a task needs for one attempt.
 pub(crate) struct Attempt {
     pub instance: ConnectorInstance,
@@ -17,4 +20,6 @@ pub(crate) struct Attempt {
     pub transforms: Transforms,
     /// Whether the plugin defines the settings [`ALIASES`].
     pub takes_aliases: bool,
+    /// Whether it defines the setting [`ROUNDS`].
+    pub takes_rounds: bool,
 }

@@ -4,7 +4,7 @@ use crate::error::TaskError;
 use crate::ledger::{Fate, Ledger};
 use crate::record_schema::Schemas;
 use crate::rows::{Effects, Refused, Rows};
-use crate::target::{Exclusion, Exclusions};
+use crate::target::{Exclusion, Exclusions, Offer};
 use crate::worker::FIRST_PAUSE;
 use millrace_connector_config::ConnectorSettings;
 use millrace_model::{Offset, TopicPartition};
@@ -73,6 +73,12 @@ pub(crate) fn source(rows: &Rows, record: &Unconfirmed) -> usize {
 }
 
 impl Delivery {
+    /// Returns the open records as the target gets them.
+    pub fn offer(&self, at: TopicPartition) -> Offer<'_> {
+        let Self { known_as, offsets, origins, rows, schemas, refused, .. } = self;
+        Offer { at, known_as, rows, schemas, offsets, origins: origins.as_deref(), refused }
+    }
+
     /// Adds the fates of the records before a source, or of all, to the ledger.
     pub fn pass(&mut self, at: TopicPartition, end: Option<usize>, settings: &ConnectorSettings, ledger: &mut Ledger) {
         let sources = self.passed..end.unwrap_or(self.offsets.len());

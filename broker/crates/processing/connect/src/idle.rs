@@ -100,17 +100,22 @@ impl SaveTimer {
         Self { busy_since: now, asked: now, saved: now }
     }
 
-    /// Returns true if offsets that have advanced are to be saved now.
-    pub fn take_turn(&mut self) -> bool {
+    /// Notes that offsets have advanced. Returns true if it is time to save them.
+    pub fn is_due(&mut self) -> bool {
         let now = Instant::now();
         if now - self.asked > SAVE_INTERVAL {
             self.busy_since = now;
         }
         self.asked = now;
         let interval = SAVE_INTERVAL.min((now - self.busy_since) / 4);
-        let is_due = now - self.saved >= interval;
+        now - self.saved >= interval
+    }
+
+    /// Like [`Self::is_due`], for a caller that saves them if it is.
+    pub fn take_turn(&mut self) -> bool {
+        let is_due = self.is_due();
         if is_due {
-            self.saved = now;
+            self.saved = Instant::now();
         }
         is_due
     }
@@ -176,6 +181,21 @@ mod tests {
             assert_eq!(saves(&mut timer, 600).await, 60);
             tokio::time::advance(2 * SAVE_INTERVAL).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sink_that_flushes_only_when_a_save_is_due_does_so_once_a_second() {
+        let mut timer = SaveTimer::new();
+        saves(&mut timer, 55).await;
+        let mut flushes = 0;
+        for _ in 0..600 {
+            if timer.is_due() {
+                flushes += 1;
+                assert!(timer.take_turn());
+            }
+            tokio::time::advance(FLUSH_INTERVAL).await;
+        }
+        assert_eq!(flushes, 60);
     }
 
     /// Returns at how many different milliseconds 500 tasks wake up that begin a wait within one second.

@@ -10,7 +10,7 @@ use crate::ledger::Fate;
 use crate::retry::retries;
 use crate::routing::Routing;
 use crate::rows::{Effects, Refused, Rows};
-use crate::target::{Exclusion, Flushed, Offer, Receipt, SinkTarget};
+use crate::target::{Exclusion, Flushed, Receipt, SinkTarget};
 use crate::tolerance;
 use crate::transforms::Transforms;
 use crate::worker::{Worker, task_subject};
@@ -25,7 +25,7 @@ use millrace_problems::Code;
 use millrace_topic_io::TopicError;
 use millrace_topic_io::chunk::Chunk;
 use millrace_topic_io::output::OutputBatch;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(crate) struct SinkTask<'a> {
     waiting: BTreeMap<TopicPartition, Delivery>,
     positions: ShownPositions,
     saves: SaveTimer,
-    /// Whether the last flush has left its offsets to a later one.
+    /// Whether offsets have advanced whose save is left to a later flush.
     owes_save: bool,
 }
 
@@ -99,7 +99,11 @@ impl<'a> SinkTask<'a> {
                     if outdated_since.is_some_and(|since| self.target.wind_down(&self.feed) || since.elapsed() > WIND_DOWN) {
                         break;
                     }
-                    Box::pin(self.flush(false)).await?;
+                    if self.may_put_off_flush() {
+                        self.owes_save = true;
+                    } else {
+                        Box::pin(self.flush(false)).await?;
+                    }
                     // A flush costs a table nothing until its commit is due.
                     if self.owes_save || self.feed.is_for_tables() && self.feed.has_moved() {
                         timer.hasten();
@@ -134,6 +138,11 @@ impl<'a> SinkTask<'a> {
         self.target.close().await
     }
 
+    /// Returns true if a flush would neither show records in the target nor save their offsets. It would still cost a sync.
+    fn may_put_off_flush(&mut self) -> bool {
+        self.target.has_written_all() && self.waiting.is_empty() && self.feed.has_moved() && !self.saves.is_due()
+    }
+
     /// Delivers the records that the target has queued, as far as it is their turn. Returns false if there are none.
     async fn receive_queued(&mut self) -> Result<bool, Failure> {
         let released = self.target.release(&mut self.feed).await?;
@@ -150,13 +159,66 @@ impl<'a> SinkTask<'a> {
     }
 
     async fn receive_all(&mut self, all: Vec<Fetched>) -> Result<(), Failure> {
-        for fetched in all {
+        let (plain, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|fetched| self.is_plain(fetched));
+        if !plain.is_empty() {
+            Box::pin(self.receive_together(plain)).await?;
+        }
+        for fetched in others {
             let at = fetched.at;
             if let Err(failure) = Box::pin(self.receive(fetched)).await {
                 self.target.stop_part(&mut self.feed, at, failure)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a sink gets these records as they are, so that nothing can refuse one or need a flush before.
+    fn is_plain(&self, fetched: &Fetched) -> bool {
+        let Some(assigned) = self.feed.partitions.get(&fetched.at) else { return false };
+        let leaves_unchanged = |transforms: &Arc<Transforms>| {
+            transforms.is_empty() && !transforms.uses_topics() && !transforms.typed.converts(&assigned.topic)
+        };
+        !self.feed.is_for_tables()
+            && self.settings.rate.is_none()
+            && fetched.missing.is_none()
+            && fetched.chunk.records.is_some()
+            && assigned.inbox_of.is_none()
+            && self.transforms.as_ref().is_none_or(leaves_unchanged)
+    }
+
+    /// Delivers [plain](Self::is_plain) records of several partitions in few rounds. The way to the sink's thread and back
+    /// costs more than a few records do.
+    async fn receive_together(&mut self, plain: Vec<Fetched>) -> Result<(), Failure> {
+        let mut deliveries = VecDeque::new();
+        for fetched in plain {
+            let at = fetched.at;
+            if let Some(delivery) = self.prepare(fetched).await? {
+                deliveries.push_back((at, delivery));
+            }
+        }
+        // The records that are left are fetched again.
+        while !deliveries.is_empty() && self.may_deliver() {
+            let offers = deliveries.iter().map(|(at, delivery)| delivery.offer(*at)).collect();
+            let receipts = self.target.put(offers).await?;
+            for receipt in receipts {
+                let Some((at, delivery)) = deliveries.pop_front() else { break };
+                self.settle(at, delivery, receipt).await?;
+            }
+            self.pay_for_dead_letters().await;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the target may get further records. A fetch may have waited since before a right was revoked.
+    fn may_deliver(&self) -> bool {
+        !self.worker.must_stop() && self.waiting.len() < MAX_WAITING && self.feed.check_rights().is_ok()
+    }
+
+    /// Waits for the owner's quota if the task has written to topics, which a sink does only for dead letters.
+    async fn pay_for_dead_letters(&mut self) {
+        if self.worker.account.has_written() {
+            self.worker.await_turn().await;
+        }
     }
 
     /// Begins the fetches for the next records, as if the target had taken these.
@@ -190,15 +252,26 @@ impl<'a> SinkTask<'a> {
     }
 
     /// Runs the next records of a partition through the transforms, and delivers them.
-    async fn receive(&mut self, Fetched { at, chunk, missing, needless, .. }: Fetched) -> Result<(), Failure> {
-        let assigned =
-            self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MAX_WAITING);
-        // A fetch may have waited since before a right was revoked.
-        let Some(assigned) =
-            assigned.filter(|_| self.feed.check_rights().is_ok() && !self.target.holds(&self.feed, &at))
-        else {
-            return Ok(());
-        };
+    async fn receive(&mut self, fetched: Fetched) -> Result<(), Failure> {
+        let at = fetched.at;
+        let began = Instant::now();
+        let Some(delivery) = self.prepare(fetched).await? else { return Ok(()) };
+        let count = delivery.offsets.len() as u64;
+        self.deliver(at, delivery).await?;
+        self.pay_for_dead_letters().await;
+        if let Some(rate) = self.settings.rate {
+            self.worker.pause_until(began + Duration::from_secs(count) / rate).await;
+        }
+        Ok(())
+    }
+
+    /// Runs the next records of a partition through the transforms. Returns `None` if the target may not get them now.
+    async fn prepare(&mut self, fetched: Fetched) -> Result<Option<Delivery>, Failure> {
+        let Fetched { at, chunk, missing, needless, .. } = fetched;
+        if !self.may_deliver() || self.target.holds(&self.feed, &at) {
+            return Ok(None);
+        }
+        let Some(assigned) = self.feed.partitions.get(&at) else { return Ok(None) };
         let known_as = assigned.for_sink(at);
         let name = Arc::clone(&assigned.topic);
         let from = assigned.next;
@@ -235,14 +308,13 @@ impl<'a> SinkTask<'a> {
             offsets.truncate(rest);
         }
         self.worker.ledger.transformed(at, next, balances);
-        let count = offsets.len() as u64;
         let results = is_changed.then(|| rows.sources.clone());
         // The records before the first refused one are delivered, even if that one ends the task.
         if let Some(halt) = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates) {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
         }
         let first = (rows.sources.first().copied().unwrap_or_default(), began);
-        let delivery = Delivery {
+        Ok(Some(Delivery {
             topic,
             known_as,
             origins,
@@ -259,16 +331,7 @@ impl<'a> SinkTask<'a> {
             first,
             waited: None,
             due: began,
-        };
-        self.deliver(at, delivery).await?;
-        // A sink writes only dead letters to topics.
-        if self.worker.account.has_written() {
-            self.worker.await_turn().await;
-        }
-        if let Some(rate) = self.settings.rate {
-            self.worker.pause_until(began + Duration::from_secs(count) / rate).await;
-        }
-        Ok(())
+        }))
     }
 
     /// Returns what the transforms and the converters make of records, unless they leave them as they are.
@@ -378,10 +441,19 @@ impl<'a> SinkTask<'a> {
         options
     }
 
-    /// Makes one attempt, and moves the offset over the records that are confirmed or skipped. The others wait for the
-    /// next attempt.
-    async fn deliver(&mut self, at: TopicPartition, mut delivery: Delivery) -> Result<(), Failure> {
-        let (again, halt) = self.put(at, &mut delivery).await?;
+    /// Makes one attempt to pass the open records to the target.
+    async fn deliver(&mut self, at: TopicPartition, delivery: Delivery) -> Result<(), Failure> {
+        let mut receipt = Receipt::default();
+        if !delivery.rows.sources.is_empty() {
+            receipt = self.target.put(vec![delivery.offer(at)]).await?.pop().unwrap_or_default();
+        }
+        self.settle(at, delivery, receipt).await
+    }
+
+    /// Moves the offset over the records that are confirmed or skipped. The others wait for the next attempt.
+    async fn settle(&mut self, at: TopicPartition, mut delivery: Delivery, receipt: Receipt) -> Result<(), Failure> {
+        let Receipt { taken, unconfirmed, halt } = receipt;
+        let again = self.sort_out(&mut delivery, taken, unconfirmed);
         let open = if halt.is_some() {
             let open = again.first().map(|first| source(&delivery.rows, first));
             delivery.refused.retain(|it| Some(it.source) < open);
@@ -413,18 +485,9 @@ impl<'a> SinkTask<'a> {
         Ok(())
     }
 
-    /// Passes the open records to the target. Returns those that it wants again or has not taken, and why it halts at them.
-    async fn put(
-        &mut self,
-        at: TopicPartition,
-        delivery: &mut Delivery,
-    ) -> Result<(Vec<Unconfirmed>, Option<Failure>), Failure> {
-        let Delivery { known_as, offsets, origins, rows, schemas, refused, .. } = delivery;
-        if rows.sources.is_empty() {
-            return Ok((Vec::new(), None));
-        }
-        let offer = Offer { at, known_as, rows, schemas, offsets, origins: origins.as_deref(), refused };
-        let Receipt { taken: count, unconfirmed, halt } = self.target.put(offer).await?;
+    /// Notes what the target has done with the first `count` open records. Returns those that it wants again or has not taken.
+    fn sort_out(&self, delivery: &mut Delivery, count: usize, unconfirmed: Vec<Unconfirmed>) -> Vec<Unconfirmed> {
+        let Delivery { rows, refused, .. } = delivery;
         let metrics = &self.worker.metrics;
         let confirmed = count.saturating_sub(unconfirmed.len());
         let (rejected, mut again): (Vec<_>, Vec<_>) =
@@ -437,7 +500,7 @@ impl<'a> SinkTask<'a> {
         metrics.retried.inc_by(if confirmed == 0 { (again.len() - uncertain) as u64 } else { 0 });
         let later = |index: usize| Unconfirmed { index: index as u32, outcome: Outcome::Retry, reason: String::new() };
         again.extend((count..rows.sources.len()).map(later));
-        Ok((again, halt))
+        again
     }
 
     /// Fails for refused records, or skips them.

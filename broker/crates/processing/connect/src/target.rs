@@ -100,8 +100,14 @@ pub(crate) trait SinkTarget: Send {
         true
     }
 
-    /// Takes records. There is at least one.
-    fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>>;
+    /// Takes records. Each offer has at least one. Returns the receipts for the first offers, and at least one. Only the last
+    /// receipt can have unconfirmed records.
+    fn put<'a>(&'a mut self, offers: Vec<Offer<'a>>) -> BoxFuture<'a, Result<Vec<Receipt>, Failure>>;
+
+    /// Returns true if a flush would only make its records durable. That can wait until their offsets are saved.
+    fn has_written_all(&self) -> bool {
+        false
+    }
 
     /// Makes the records before the offsets of the feed durable. Without `force`, it may keep them for later.
     fn flush<'a>(&'a mut self, feed: &'a mut Feed, force: bool) -> BoxFuture<'a, Result<Flushed, Failure>>;

@@ -1,6 +1,6 @@
 //! Connectors that are WebAssembly components of the worlds `source` and `sink`.
 
-use crate::attempt::{ALIASES, Attempt};
+use crate::attempt::{ALIASES, Attempt, ROUNDS};
 use crate::class::{ConnectorClass, Described, StoredAndResolved};
 use crate::connectors::Connectors;
 use crate::error::ConnectError;
@@ -79,14 +79,14 @@ impl ConnectorClass for WasmConnector {
     fn run_task<'a>(&self, worker: &'a mut Worker) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             // What only runs at the start is boxed, so that an idle task does not keep the memory of its future.
-            let Started { instance, mut config, settings, converters, takes_aliases } =
+            let Started { instance, mut config, settings, converters, takes_aliases, takes_rounds } =
                 Box::pin(start_with_grants(worker)).await?;
             let Connector { name, spec, tasks, .. } = &*worker.connector;
             let (index, count) = worker.share();
             config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
             let setup = TaskSetup { connector: name.clone(), index, count, config };
             let transforms = Transforms::new(&worker.io, &worker.plugins, name, spec, &settings, converters);
-            let attempt = Attempt { instance, setup, settings, transforms, takes_aliases };
+            let attempt = Attempt { instance, setup, settings, transforms, takes_aliases, takes_rounds };
             match spec.kind {
                 ConnectorKind::Source => source::run(worker, attempt).await,
                 ConnectorKind::Sink => wasm_sink::run(worker, attempt).await,
@@ -103,6 +103,7 @@ struct Started {
     settings: Arc<ConnectorSettings>,
     converters: Arc<Converters>,
     takes_aliases: bool,
+    takes_rounds: bool,
 }
 
 async fn start_with_grants(worker: &Worker) -> Result<Started, Failure> {
@@ -121,6 +122,10 @@ async fn start_with_grants(worker: &Worker) -> Result<Started, Failure> {
     let defines = |name: &str| fields.iter().any(|field| field.name == name);
     let converters = Converters::new(io, spec.kind, &common, registries, defines(typed::SETTING));
     settings.insert(typed::SETTING.to_owned(), converters.setting());
+    let takes_rounds = spec.kind == ConnectorKind::Sink && defines(ROUNDS);
+    if takes_rounds {
+        settings.insert(ROUNDS.to_owned(), "true".to_owned());
+    }
     let config = for_plugin(&fields, &settings);
-    Ok(Started { instance, config, settings: common, converters, takes_aliases: defines(ALIASES) })
+    Ok(Started { instance, config, settings: common, converters, takes_aliases: defines(ALIASES), takes_rounds })
 }

@@ -9,10 +9,12 @@ use crate::{sink, typed};
 use futures::future::BoxFuture;
 use millrace_model::TopicPartition;
 use millrace_plugin_host::Records;
-use millrace_plugin_host::connector::{ConnectorInstance, Failure, Position, TaskSetup};
+use millrace_plugin_host::connector::{ConnectorInstance, Failure, Position, SinkBatch, TaskSetup};
 
 /// The records of a call take about this fraction of the sink's memory at most, however large their batch is or transforms have made it.
 const SHARE_OF_MEMORY: u64 = 8;
+/// A round with so many bytes gets no further partition, because the way to the sink's thread is then a small part of its cost.
+const ROUND_BYTES: usize = 64 << 10;
 
 struct WasmSink {
     instance: ConnectorInstance,
@@ -21,11 +23,15 @@ struct WasmSink {
     most_bytes: usize,
     /// Whether the sink has records that may not be durable.
     buffers: bool,
+    /// Whether the last flush has left some.
+    holds_back: bool,
+    /// Whether the sink is told the end of each round, at which it writes its records.
+    takes_rounds: bool,
 }
 
 /// Runs a task until it must stop, or must be opened again.
 pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
-    let Attempt { instance, mut setup, settings, transforms, takes_aliases } = attempt;
+    let Attempt { instance, mut setup, settings, transforms, takes_aliases, takes_rounds } = attempt;
     let producer = Box::pin(worker.claim()).await?;
     let mut feed = Box::pin(Feed::open(worker, &settings, None)).await?;
     match takes_aliases {
@@ -35,7 +41,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
         false => feed.rename(&settings)?,
     }
     let most_bytes = usize::try_from(settings.limits.memory / SHARE_OF_MEMORY).unwrap_or(usize::MAX);
-    let target = Box::new(WasmSink { instance, setup, most_bytes, buffers: false });
+    let target = Box::new(WasmSink { instance, setup, most_bytes, buffers: false, holds_back: false, takes_rounds });
     sink::SinkTask::new(worker, producer, settings, feed, Some(transforms.into()), target).run().await
 }
 
@@ -55,24 +61,26 @@ impl SinkTarget for WasmSink {
         })
     }
 
-    fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>> {
+    fn put<'a>(&'a mut self, offers: Vec<Offer<'a>>) -> BoxFuture<'a, Result<Vec<Receipt>, Failure>> {
         Box::pin(async move {
-            let Offer { known_as, offsets, rows, schemas, .. } = offer;
-            let most = self.most_bytes;
-            let announced = (!schemas.is_empty()).then(|| typed::announce(rows, schemas, most)).transpose()?;
-            let records = first_records(announced.as_ref().unwrap_or(rows), most)?;
-            let taken = records.len();
-            let sources = rows.sources.iter().take(taken);
-            let of_rows = sources.filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
+            let batches = round_of(&offers, self.most_bytes)?;
+            let counts = Vec::from_iter(batches.iter().map(|batch| batch.records.len()));
             self.buffers = true;
-            Ok(Receipt { taken, unconfirmed: self.instance.put(known_as.clone(), of_rows, records).await?, halt: None })
+            let answers = self.instance.put_round(batches, self.takes_rounds).await?;
+            let receipts = std::iter::zip(counts, answers);
+            Ok(receipts.map(|(taken, unconfirmed)| Receipt { taken, unconfirmed, halt: None }).collect())
         })
+    }
+
+    fn has_written_all(&self) -> bool {
+        self.takes_rounds && !self.holds_back
     }
 
     fn flush<'a>(&'a mut self, feed: &'a mut Feed, force: bool) -> BoxFuture<'a, Result<Flushed, Failure>> {
         Box::pin(async move {
             let buffered: Vec<Position> = if self.buffers { self.instance.flush(force).await? } else { Vec::new() };
-            let works = std::mem::replace(&mut self.buffers, !buffered.is_empty()) || feed.is_at_end();
+            self.holds_back = !buffered.is_empty();
+            let works = std::mem::replace(&mut self.buffers, self.holds_back) || feed.is_at_end();
             Ok(Flushed { buffered, works, obstacle: None })
         })
     }
@@ -84,6 +92,26 @@ impl SinkTarget for WasmSink {
     fn close(self: Box<Self>) -> BoxFuture<'static, Result<(), Failure>> {
         self.instance.close_sink()
     }
+}
+
+/// Returns the calls for the first offers. Each has about `most` bytes at most.
+fn round_of(offers: &[Offer<'_>], most: usize) -> Result<Vec<SinkBatch>, Failure> {
+    let mut batches = Vec::new();
+    let mut bytes = 0;
+    for offer in offers {
+        let Offer { known_as, offsets, rows, schemas, .. } = *offer;
+        let announced = (!schemas.is_empty()).then(|| typed::announce(rows, schemas, most)).transpose()?;
+        let records = first_records(announced.as_ref().unwrap_or(rows), most)?;
+        let sources = rows.sources.iter().take(records.len());
+        let offsets = sources.filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
+        let (topic, partition) = known_as.clone();
+        batches.push(SinkBatch { topic, partition, offsets, records });
+        bytes += rows.batch.as_ref().map_or(0, |batch| batch.bytes().len());
+        if bytes >= ROUND_BYTES {
+            break;
+        }
+    }
+    Ok(batches)
 }
 
 /// Returns the first records that have about `most` bytes in a call, and at least one. The results of one source stay together.

@@ -259,8 +259,12 @@ impl SinkTarget for Tables {
         !self.tables.values().any(|table| table.is_in_transaction(feed))
     }
 
-    fn put<'a>(&'a mut self, offer: Offer<'a>) -> BoxFuture<'a, Result<Receipt, Failure>> {
-        Box::pin(async move { self.table_of(offer.at)?.put(offer).await })
+    fn put<'a>(&'a mut self, offers: Vec<Offer<'a>>) -> BoxFuture<'a, Result<Vec<Receipt>, Failure>> {
+        Box::pin(async move {
+            let Some(offer) = offers.first().copied() else { return Ok(Vec::new()) };
+            let receipt = self.table_of(offer.at)?.put(offer).await?;
+            Ok(vec![receipt])
+        })
     }
 
     fn flush<'a>(&'a mut self, feed: &'a mut Feed, force: bool) -> BoxFuture<'a, Result<Flushed, Failure>> {

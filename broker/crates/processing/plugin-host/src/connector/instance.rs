@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower};
 use wasmtime::{Store, UpdateDeadline};
 
@@ -41,6 +42,8 @@ const MAX_SETTINGS: usize = 5000;
 const MAX_CLASSES: usize = 20;
 /// Maximum number of bytes of a reason that are kept.
 const REASON: usize = 2048;
+/// The time after which a sink gets no further batch of a round, so that its task can stop or flush.
+const ROUND_TIME: Duration = Duration::from_millis(5);
 
 type Settings = Vec<(String, String)>;
 type Call<'a, T> = BoxFuture<'a, wasmtime::Result<T>>;
@@ -61,6 +64,19 @@ pub struct ConnectorOptions {
     pub grants: Grants,
     /// Texts that are removed from its log lines and errors.
     pub secrets: Vec<String>,
+}
+
+/// Records of one partition for a sink.
+#[derive(Debug)]
+pub struct SinkBatch {
+    /// The topic as the sink knows it.
+    pub topic: Arc<str>,
+    /// The number of the partition.
+    pub partition: i32,
+    /// The offset of each record.
+    pub offsets: Vec<i64>,
+    /// The records.
+    pub records: Records,
 }
 
 /// An instance of a source or a sink. Its methods are the functions of `wit/`. After a failure, or after a call was dropped, all calls fail.
@@ -109,6 +125,47 @@ impl Guest {
             return Ok(Vec::new());
         }
         self.call(FILE_WATCH, "watched-files", ()).await.map(|(paths,)| paths)
+    }
+
+    async fn put(&mut self, batch: &SinkBatch) -> wasmtime::Result<Result<Vec<Unconfirmed>, Failure>> {
+        let SinkBatch { topic, partition, offsets, records } = batch;
+        let argument = BatchArgument { data: &records.data, index: records.words.as_flattened() };
+        let (mut answer,): (Result<Vec<Unconfirmed>, GuestFailure>,) =
+            self.call(SINK, "put", (&**topic, *partition, &offsets[..], argument)).await?;
+        if let Ok(unconfirmed) = &mut answer {
+            check_indexes(unconfirmed.iter().map(|record| record.index), records.len())
+                .map_err(|reason| Fault::Answer(reason.into()))?;
+            unconfirmed.iter_mut().for_each(|record| record.reason = self.shown(&record.reason));
+        }
+        Ok(answer.map_err(Failure::from))
+    }
+
+    async fn put_round(
+        &mut self,
+        batches: Vec<SinkBatch>,
+        marks_end: bool,
+    ) -> wasmtime::Result<Result<Vec<Vec<Unconfirmed>>, Failure>> {
+        let began = Instant::now();
+        let mut answers = Vec::new();
+        let mut last = None;
+        for batch in batches {
+            let unconfirmed = match self.put(&batch).await? {
+                Ok(unconfirmed) => unconfirmed,
+                Err(failure) => return Ok(Err(failure)),
+            };
+            // The task must have handled such records before the sink gets others.
+            let has_unconfirmed = !unconfirmed.is_empty();
+            answers.push(unconfirmed);
+            last = Some((batch.topic, batch.partition));
+            if has_unconfirmed || began.elapsed() >= ROUND_TIME {
+                break;
+            }
+        }
+        if let Some((topic, partition)) = last.filter(|_| marks_end) {
+            let end = SinkBatch { topic, partition, offsets: Vec::new(), records: Records::default() };
+            return Ok(self.put(&end).await?.map(|_| answers));
+        }
+        Ok(Ok(answers))
     }
 
     /// Returns a reason without secrets, and short enough to be stored.
@@ -369,25 +426,20 @@ impl ConnectorInstance {
     }
 
     /// Passes records of a partition to a sink. Returns those that it has not confirmed, in ascending order.
-    pub fn put(
+    pub fn put(&mut self, batch: SinkBatch) -> BoxFuture<'_, Result<Vec<Unconfirmed>, Failure>> {
+        Box::pin(async move { Ok(self.put_round(vec![batch], false).await?.pop().unwrap_or_default()) })
+    }
+
+    /// Like [`Self::put`] for several batches, which share the way to the threads of the connectors and the limits of one call.
+    ///
+    /// Returns the answers for the first batches, and at least one. The round ends early if the sink is slow, or leaves
+    /// records unconfirmed. With `marks_end`, its last call has no records.
+    pub fn put_round(
         &mut self,
-        (topic, partition): (Arc<str>, i32),
-        offsets: Vec<i64>,
-        records: Records,
-    ) -> BoxFuture<'_, Result<Vec<Unconfirmed>, Failure>> {
-        Box::pin(self.run(move |guest| {
-            Box::pin(async move {
-                let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
-                let (mut answer,): (Result<Vec<Unconfirmed>, GuestFailure>,) =
-                    guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
-                if let Ok(unconfirmed) = &mut answer {
-                    check_indexes(unconfirmed.iter().map(|it| it.index), records.len())
-                        .map_err(|reason| Fault::Answer(reason.into()))?;
-                    unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
-                }
-                Ok(answer.map_err(Failure::from))
-            })
-        }))
+        batches: Vec<SinkBatch>,
+        marks_end: bool,
+    ) -> BoxFuture<'_, Result<Vec<Vec<Unconfirmed>>, Failure>> {
+        Box::pin(self.run(move |guest| Box::pin(guest.put_round(batches, marks_end))))
     }
 
     /// Makes the records of a sink durable. Returns the first offsets that it still buffers.

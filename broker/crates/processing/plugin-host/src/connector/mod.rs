@@ -25,7 +25,7 @@ pub(crate) mod store;
 mod types;
 
 pub use grants::connect_granted;
-pub use instance::{ConnectorInstance, ConnectorOptions};
+pub use instance::{ConnectorInstance, ConnectorOptions, SinkBatch};
 pub use polled::{Polled, PolledRecord};
 pub use types::Failure;
 
