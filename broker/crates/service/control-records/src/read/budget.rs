@@ -122,6 +122,11 @@ impl ReadBudget {
         self.followers.taken()
     }
 
+    /// Returns the number of streams.
+    pub(crate) fn streams(&self) -> usize {
+        self.streams.taken()
+    }
+
     pub(crate) fn request(&self) -> BoxFuture<'static, Permit> {
         self.requests.take(1)
     }

@@ -26,6 +26,14 @@ use tokio::time::{Instant, sleep};
 
 /// The longest wait for records. The readers are woken after it, because a right can end without a change of the metadata.
 const QUIET: Duration = Duration::from_secs(3);
+/// The shortest time between two rounds with records.
+const ROUND: Duration = Duration::from_millis(10);
+/// What each follower of the node adds to that time, so that all of them together take a bounded part of a processor.
+const ROUND_PER_FOLLOWER: Duration = Duration::from_micros(700);
+/// What each stream of the node adds. It fetches and decodes for itself.
+const ROUND_PER_STREAM: Duration = Duration::from_millis(4);
+/// What each partition of the topic adds.
+const ROUND_PER_PARTITION: Duration = Duration::from_micros(200);
 /// Maximum number of fetches that wait at other nodes. Each takes one of the connections that the node needs for all its work.
 const REMOTE_WAITS: usize = 256;
 
@@ -137,15 +145,21 @@ impl Watcher {
                 None => None,
             };
             let has_moved = ends != *self.publisher.borrow();
-            if has_moved || has_new_metadata || ends.is_none() || published_at.elapsed() >= QUIET / 2 {
+            let has_news = has_moved || has_new_metadata;
+            if has_news || ends.is_none() || published_at.elapsed() >= QUIET / 2 {
                 self.reads.forget_old();
                 self.publisher.send_replace(ends.clone());
                 published_at = Instant::now();
-                // Each round costs each follower some work, so the more there are, the longer it is.
-                let partitions = ends.as_ref().map_or(0, |ends| ends.len());
-                pause(self.service.readers.followers() + partitions).await;
             }
-            let (Some(leaders), Some(ends)) = (leaders, ends) else { continue };
+            let readers = &self.service.readers;
+            let (Some(leaders), Some(ends)) = (leaders, ends) else {
+                pause(readers.followers()).await;
+                continue;
+            };
+            // No pause follows a round that only has the rights checked, or the first record after it would wait.
+            if has_news {
+                sleep(round_time(readers.followers(), readers.streams(), ends.len())).await;
+            }
 
             // The open fetches may lack a new partition, or wait at a former leader.
             if awaited_topic.replace(Arc::clone(&leaders.topic)).is_some_and(|old| !Arc::ptr_eq(&old, &leaders.topic)) {
@@ -201,8 +215,30 @@ impl Watcher {
     }
 }
 
+/// Returns the time from a round with news until the next one may begin.
+fn round_time(followers: usize, streams: usize, partitions: usize) -> Duration {
+    let times = |each: Duration, count: usize| each * u32::try_from(count.min(10_000)).unwrap_or(0);
+    ROUND
+        + times(ROUND_PER_FOLLOWER, followers)
+        + times(ROUND_PER_STREAM, streams)
+        + times(ROUND_PER_PARTITION, partitions)
+}
+
 async fn ends_of(leaders: &Leaders) -> Option<Ends> {
     let partitions = Vec::from_iter(leaders.partitions());
     let ends = leaders.offsets(&partitions, OffsetSpec::LastStable).await;
     ends.into_iter().map(|(partition, end)| Some((partition, end.ok()?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rounds_of_a_few_readers_are_short_and_those_of_many_grow_with_them() {
+        assert_eq!(round_time(3, 0, 12).as_millis(), 14);
+        assert_eq!(round_time(0, 1, 1).as_millis(), 14);
+        assert_eq!(round_time(1000, 0, 12).as_millis(), 712);
+        assert_eq!(round_time(0, 64, 12).as_millis(), 268);
+    }
 }
