@@ -1,12 +1,13 @@
-//! A query with standbys and a function, on three nodes.
+//! Queries on three nodes.
 
 use crate::aggregates::{files, read_partition};
 use crate::cluster_admin::run;
 use crate::new_plugin::build_guest;
 use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::until;
-use millrace_tests::rest;
+use millrace_tests::{delay, rest};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// With 4, the function appends the suffix to a text, and with 1 it adds up an array. One call comes before the state,
 /// and one after it.
@@ -55,4 +56,37 @@ fn a_standby_continues_a_query_with_a_function_when_its_leader_is_killed() {
     let logs = String::from_iter((1..=3).filter(|node| *node != leader).map(|node| cluster.log(node)));
     let restores = Vec::from_iter(logs.lines().filter(|line| line.contains("is restored")));
     assert!(restores.iter().any(|line| !line.contains("from=0 ")), "{restores:#?}");
+}
+
+const WINDOWS: &str = r#"replication-factor = 3
+partitions = 1
+query = "SELECT said, window_start, count(*) AS n FROM TUMBLE(words, INTERVAL '1' SECOND) GROUP BY said, window_start"
+[query]
+grace = "1s"
+idle-timeout = "3s"
+partitions = 1
+"#;
+
+#[test]
+fn the_steps_of_an_idle_query_on_three_nodes_stop_asking_and_close_the_window_of_the_next_record() {
+    let cluster = Cluster::start();
+    let dir = files(&[("words", "replica-assignment = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]"), ("windows", WINDOWS)]);
+    run(&cluster, 1, &["apply", dir.path().to_str().unwrap()]);
+    let offset_fetches = || {
+        let series = "millrace_requests_total{api=\"OffsetFetch\"} ";
+        let metrics = |node| rest::call(cluster.http(node), "GET", "/metrics", None).unwrap().1;
+        let count = |text: String| text.lines().find_map(|line| line.strip_prefix(series)?.parse::<u64>().ok());
+        (1..=3).map(metrics).filter_map(count).sum::<u64>()
+    };
+    let asks_again = || {
+        let before = offset_fetches();
+        // That is longer than the pause between two surveys.
+        delay::past_timer(Duration::from_millis(1500));
+        before == 0 || offset_fetches() != before
+    };
+    until(asks_again, |has_asked| !has_asked);
+
+    run(&cluster, 1, &["produce", "words", "--partition", "1", r#"{"said":"hi"}"#]);
+    let rows = until(|| read_partition(cluster.address(1), "windows", 0), |rows| !rows.is_empty());
+    assert_eq!(rows[0].1.parse::<Value>().unwrap()["n"], 1);
 }

@@ -65,7 +65,7 @@ pub use millis::{duration_of, millis};
 pub use millrace_message_macros::{message, own_words};
 pub use mutex::lock;
 pub use ordering::IntoOrdered;
-pub use partitioner::{partition_of_key, usual_partitions_of_key};
+pub use partitioner::{coordinator_partition, partition_of_key, usual_partitions_of_key};
 pub use platform::uses_linux_calls;
 pub use preload::preload;
 pub use problem_subject::ProblemSubject;

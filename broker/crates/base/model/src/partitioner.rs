@@ -1,4 +1,14 @@
-//! The partition that Kafka's own clients choose for a record with a key.
+//! The partitions that Kafka's own clients choose for a record with a key, and that Kafka chooses for a group.
+
+use crate::PartitionId;
+
+/// Returns the partition of a coordinator's topic that stores a group or another id. The result is the same as Kafka's.
+pub fn coordinator_partition(id: &str, partitions: usize) -> PartitionId {
+    let hash = id.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+    // Kafka uses 0 for the smallest integer, which has no absolute value.
+    let positive = hash.checked_abs().unwrap_or(0);
+    PartitionId::new(positive.checked_rem(i32::try_from(partitions).unwrap_or(i32::MAX)).unwrap_or(0))
+}
 
 /// Returns the partition that Kafka's own clients choose for a key.
 pub fn partition_of_key(key: &[u8], partitions: i32) -> i32 {

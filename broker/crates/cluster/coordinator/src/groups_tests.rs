@@ -5,7 +5,6 @@ use crate::group::{CommitPartition, CommitTopic, Protocol};
 use crate::runtime::log::{LogFailure, ShardLog};
 use crate::runtime::machine::Envelope;
 use crate::runtime::partition_log::PartitionLog;
-use crate::runtime::shards::partition_of;
 use bytes::Bytes;
 use millrace_cluster::{Cluster, ClusterOptions, Seams};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
@@ -13,7 +12,7 @@ use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, NewTopic, Plac
 use millrace_model::control::Marker;
 use millrace_model::{
     Clock, LeaderEpoch, Offload, Offset, PartitionId, ProducerEpoch, ProducerId, Random, SystemClock, SystemRandom,
-    Timestamp, TopicId,
+    Timestamp, TopicId, coordinator_partition,
 };
 use millrace_partition::{Admission, AppendCondition, BatchStage, NoCounts, Options, Partitions, StageProvider};
 use millrace_storage::data_dir::DataDirs;
@@ -195,11 +194,11 @@ impl Node {
 #[test]
 fn groups_have_the_same_partition_of_the_offsets_topic_as_in_kafka() {
     // The partition that Kafka 4.3.1 chose for the group `g1`, and the results of Java's `String.hashCode`.
-    assert_eq!(partition_of("g1", 50), PartitionId::new(42));
-    assert_eq!(partition_of("", 50), PartitionId::new(0));
-    assert_eq!(partition_of("console-consumer-12345", 50), PartitionId::new(158_455_506 % 50));
+    assert_eq!(coordinator_partition("g1", 50), PartitionId::new(42));
+    assert_eq!(coordinator_partition("", 50), PartitionId::new(0));
+    assert_eq!(coordinator_partition("console-consumer-12345", 50), PartitionId::new(158_455_506 % 50));
     // The hash code is −2³¹.
-    assert_eq!(partition_of("polygenelubricants", 50), PartitionId::new(0));
+    assert_eq!(coordinator_partition("polygenelubricants", 50), PartitionId::new(0));
 }
 
 #[tokio::test]

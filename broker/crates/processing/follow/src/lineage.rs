@@ -5,8 +5,10 @@ use crate::progress::Progress;
 use crate::task::Task;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{GroupOffset, PendingOffsets};
-use millrace_metadata::{Follow, Image, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal};
-use millrace_model::{TopicId, lock};
+use millrace_metadata::{
+    CONSUMER_OFFSETS, Follow, Image, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
+};
+use millrace_model::{TopicId, TopicPartition, coordinator_partition, lock};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -51,6 +53,19 @@ impl Feeder {
         let since = topic.followed_since.get(&self.follow.name).copied();
         offsets.retain(|it| VersionHistory::parse(&it.metadata).0 == since);
         Ok(offsets)
+    }
+
+    /// Returns true if this node has all tasks of this attachment.
+    pub fn runs_here(&self, io: &TopicIo, image: &Image) -> bool {
+        let Some(topic) = image.topic_by_id(self.topic) else { return true };
+        topic.partitions.iter().all(|partition| partition.leader == io.cluster.node_id())
+    }
+
+    /// Returns the partition to which the tasks of this attachment commit their offsets.
+    pub fn offsets_partition(&self, image: &Image) -> Option<TopicPartition> {
+        let group = self.follow.group(&image.topic_by_id(self.topic)?.name);
+        let offsets = image.topic(CONSUMER_OFFSETS)?;
+        Some(offsets.at(coordinator_partition(&group, offsets.partitions.len())))
     }
 
     /// Returns the progress in the offset metadata of this attachment. Times from before a reset of a plugin upstream

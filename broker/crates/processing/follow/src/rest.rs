@@ -1,14 +1,18 @@
 //! Lets a loop that reads the progress of other chains rest while that cannot change.
 //!
-//! Only the tasks of this node announce their commits. A loop that depends on those of other nodes must not rest.
+//! The tasks of this node announce their commits. Those of other nodes show in this node's replica of their partition of
+//! `__consumer_offsets`, as do the commits of unrelated groups. Without such a replica, a loop that depends on them must not rest.
 
 use crate::events::Event;
 use crate::lineage::{CurrentLineage, Feeder, Lineage};
 use futures::future::select_all;
+use millrace_model::{Offset, TopicPartition};
+use millrace_partition::{PartitionHandle, Waiter};
+use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 /// How long a loop goes on after an event. A commit is announced before its markers make it visible.
 const SETTLING: Duration = Duration::from_secs(2);
@@ -23,6 +27,9 @@ pub(crate) struct Rest {
     lineage: Arc<Lineage>,
     /// The changes of the lineage, and then the commits of each watched attachment.
     events: Vec<watch::Receiver<()>>,
+    /// The partitions with the offsets of the watched attachments that have tasks on other nodes, and their high watermarks
+    /// at the last reading. `None` if the commits of these tasks are not noticed.
+    offset_logs: Option<Vec<(TopicPartition, Offset)>>,
     last_event: Instant,
     /// Whether the last reading began long enough after the last event.
     is_settled: bool,
@@ -31,11 +38,12 @@ pub(crate) struct Rest {
 impl Rest {
     pub fn new(current: Arc<CurrentLineage>, watched: fn(&Lineage) -> &[Feeder]) -> Self {
         let events = vec![current.changes()];
-        Self { current, watched, lineage: Arc::default(), events, last_event: Instant::now(), is_settled: false }
+        let lineage = Arc::default();
+        Self { current, watched, lineage, events, offset_logs: None, last_event: Instant::now(), is_settled: false }
     }
 
-    /// Returns the lineage for a reading that begins now.
-    pub fn begin_reading(&mut self) -> Arc<Lineage> {
+    /// Returns the lineage for a reading that begins now. Commits on other nodes count as events only `with_other_nodes`.
+    pub fn begin_reading(&mut self, io: &TopicIo, with_other_nodes: bool) -> Arc<Lineage> {
         let mut has_event = false;
         for event in &mut self.events {
             has_event |= event.borrow_and_update().has_changed();
@@ -50,6 +58,9 @@ impl Rest {
             self.lineage = Arc::clone(&lineage);
             has_event = true;
         }
+        let offset_logs = if with_other_nodes { offset_logs_of(io, (self.watched)(&lineage)) } else { None };
+        has_event |= offset_logs != self.offset_logs;
+        self.offset_logs = offset_logs;
         if has_event {
             self.last_event = Instant::now();
         }
@@ -62,11 +73,48 @@ impl Rest {
         self.is_settled
     }
 
-    /// Waits for the next event, but at most for `limit`. The future can be dropped at any point.
-    pub async fn wait(&mut self, limit: Duration) {
-        let next = select_all(self.events.iter_mut().map(|event| Box::pin(event.changed())));
-        if timeout(limit.min(LONGEST_REST), next).await.is_ok() {
-            self.last_event = Instant::now();
-        }
+    /// Returns true if the commits of all watched tasks end a rest, on whichever nodes they run.
+    pub const fn notices_all_commits(&self) -> bool {
+        self.offset_logs.is_some()
     }
+
+    /// Waits for the next event, but at most for `limit`. The future can be dropped at any point.
+    pub async fn wait(&mut self, io: &TopicIo, limit: Duration) {
+        let waiter = Waiter::new();
+        let mut waiting = Vec::new();
+        for (at, seen) in self.offset_logs.iter().flatten() {
+            let Some(log) = io.partitions.replica(*at) else { return };
+            waiting.push(log.wait(&waiter));
+            // What has changed since the reading does not wake the waiter.
+            if log.high_watermark() != *seen || !is_in_sync(io, &log) {
+                return;
+            }
+        }
+        let next = select_all(self.events.iter_mut().map(|event| Box::pin(event.changed())));
+        tokio::select! {
+            biased;
+            _ = next => self.last_event = Instant::now(),
+            // The next reading compares the high watermarks.
+            () = waiter.woken() => {}
+            () = sleep(limit.min(LONGEST_REST)) => {}
+        }
+        drop(waiting);
+    }
+}
+
+/// Returns true if a replica of this node gets every record that is committed. Its waiters are woken when that ends.
+pub(crate) fn is_in_sync(io: &TopicIo, replica: &PartitionHandle) -> bool {
+    replica.assignment().isr.contains(&io.cluster.node_id())
+}
+
+/// Returns the [`Rest::offset_logs`] of some attachments.
+fn offset_logs_of(io: &TopicIo, watched: &[Feeder]) -> Option<Vec<(TopicPartition, Offset)>> {
+    let image = io.cluster.image();
+    let mut logs = Vec::new();
+    for feeder in watched.iter().filter(|feeder| !feeder.runs_here(io, &image)) {
+        let at = feeder.offsets_partition(&image)?;
+        let log = io.partitions.replica(at).filter(|log| is_in_sync(io, log))?;
+        logs.push((at, log.high_watermark()));
+    }
+    Some(logs)
 }

@@ -239,7 +239,7 @@ async fn run(
     let read = &needs.read;
     let mut succeeded = Instant::now();
     loop {
-        let lineage = resting.rest.begin_reading();
+        let lineage = resting.rest.begin_reading(io, needs.needs_time.load(Ordering::Relaxed));
         let image = io.cluster.image();
         let began = Instant::now();
         let last = surveys.borrow().clone();

@@ -14,7 +14,7 @@ use millrace_cluster::ClusterHandle;
 use millrace_metadata::{ApplyError, Change, Command, Delta, Image, NewTopic, Placement, Response, Topic};
 use millrace_model::{
     Clock, Compression, IntoOrdered as _, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition,
-    lock,
+    coordinator_partition, lock,
 };
 use millrace_partition::{PartitionHandle, Partitions};
 use std::collections::BTreeMap;
@@ -157,14 +157,15 @@ impl<M: Machine> Shards<M> {
     /// Fails with [`CoordinatorError::NotAvailable`] if the topic cannot be created or its partition has no leader.
     pub async fn leader_of(&self, id: &str) -> Result<NodeId, CoordinatorError> {
         let topic = self.topic_or_create().await?;
-        let leader = topic.partition(partition_of(id, topic.partitions.len())).map(|partition| partition.leader);
+        let leader =
+            topic.partition(coordinator_partition(id, topic.partitions.len())).map(|partition| partition.leader);
         leader.filter(|leader| leader.get() >= 0).ok_or(CoordinatorError::NotAvailable)
     }
 
     /// Returns true while this node coordinates a group id or transactional id at this leader epoch.
     pub fn coordinates(&self, id: &str, epoch: LeaderEpoch) -> bool {
         let image = self.node_context.cluster.image();
-        let partition = |topic: &Arc<Topic>| topic.at(partition_of(id, topic.partitions.len()));
+        let partition = |topic: &Arc<Topic>| topic.at(coordinator_partition(id, topic.partitions.len()));
         image.topic(self.topic.name).and_then(|topic| self.node_context.leads(&image, partition(topic))) == Some(epoch)
     }
 
@@ -186,7 +187,7 @@ impl<M: Machine> Shards<M> {
             None if may_create => self.topic_or_create().await?,
             None => return Err(CoordinatorError::NotCoordinator),
         };
-        let at = topic.at(partition_of(id, topic.partitions.len()));
+        let at = topic.at(coordinator_partition(id, topic.partitions.len()));
         // A coordinator that was replaced would answer from an old state, and keep the members of its groups.
         let replicas = topic.partition(at.partition).map_or(&[][..], |partition| &partition.replicas);
         if !self.node_context.cluster.confirm_unreplaced(replicas).await {
@@ -411,12 +412,4 @@ fn spawn(tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'stati
 fn running<M: Machine>(open: &Leaderships<M>, at: TopicPartition, epoch: LeaderEpoch) -> Option<Shard<M>> {
     let found = open.get(&at).filter(|open| open.epoch == epoch && !open.shard.is_over());
     found.map(|open| open.shard.clone())
-}
-
-/// Returns the partition that stores an id. The result is the same as Kafka's.
-pub fn partition_of(id: &str, partitions: usize) -> PartitionId {
-    let hash = id.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    // Kafka uses 0 for the smallest integer, which has no absolute value.
-    let positive = hash.checked_abs().unwrap_or(0);
-    PartitionId::new(positive.checked_rem(i32::try_from(partitions).unwrap_or(i32::MAX)).unwrap_or(0))
 }

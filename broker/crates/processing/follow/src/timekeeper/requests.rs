@@ -54,7 +54,7 @@ fn askers_of(lineage: &Lineage) -> &[Feeder] {
 async fn run(io: Arc<TopicIo>, mut rest: Rest, latest: watch::Sender<Option<Request>>, held: Slot) {
     let mut succeeded = Instant::now();
     loop {
-        let lineage = rest.begin_reading();
+        let lineage = rest.begin_reading(&io, true);
         let image = io.cluster.image();
         let began = Instant::now();
         let askers = askers_of(&lineage);
@@ -65,7 +65,7 @@ async fn run(io: Arc<TopicIo>, mut rest: Rest, latest: watch::Sender<Option<Requ
             Ok(time) => {
                 succeeded = Instant::now();
                 held.clear();
-                may_rest = rest.is_settled() && run_here(&io, &image, askers);
+                may_rest = rest.is_settled() && rest.notices_all_commits();
                 let request = Some(Request { time, lineage: lineage.since });
                 if latest.send_if_modified(|known| std::mem::replace(known, request) != request) {
                     pause = (least_pause / GRANTS_IN_PAUSE).clamp(PAUSE.0, LONGEST_PAUSE);
@@ -83,15 +83,9 @@ async fn run(io: Arc<TopicIo>, mut rest: Rest, latest: watch::Sender<Option<Requ
         if may_rest {
             // An image that is kept during a rest would keep all that has been replaced since.
             drop(image);
-            rest.wait(Duration::MAX).await;
+            rest.wait(&io, Duration::MAX).await;
         }
     }
-}
-
-/// Returns true if this node has all tasks of these attachments.
-fn run_here(io: &TopicIo, image: &Image, askers: &[Feeder]) -> bool {
-    let topics = askers.iter().filter_map(|asker| image.topic_by_id(asker.topic));
-    topics.flat_map(|topic| &topic.partitions).all(|partition| partition.leader == io.cluster.node_id())
 }
 
 async fn asked_by(io: &TopicIo, image: &Image, askers: &[Feeder]) -> Result<i64, FollowError> {

@@ -1,14 +1,15 @@
 //! The rest of a watcher whose upstream partitions are all idle.
 //!
-//! A partition that this node leads announces its records, and its task its commits. One on another node announces
-//! nothing, so the watcher rests only if its tasks can do without the time until they get records.
+//! A partition that this node leads announces its records, and its task its commits. For one on another node, the watcher
+//! needs in-sync replicas of it and of its offsets. Without them, it rests only if its tasks can do without the time until
+//! they get records.
 
 use super::{Survey, TaskNeeds};
 use crate::lineage::{Feeder, Lineage};
-use crate::rest::Rest;
+use crate::rest::{Rest, is_in_sync};
 use crate::task::Task;
 use millrace_model::{Timestamp, duration_of};
-use millrace_partition::{PartitionHandle, Waiter, Waiting};
+use millrace_partition::{Waiter, Waiting};
 use millrace_topic_io::TopicIo;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,25 +41,29 @@ impl RestingWatcher {
             biased;
             () = self.needs.asked.notified() => {}
             () = waiter.woken() => {}
-            () = self.rest.wait(limit.unwrap_or(Duration::MAX)) => {}
+            () = self.rest.wait(io, limit.unwrap_or(Duration::MAX)) => {}
         }
     }
 
     /// Registers with the upstream partitions of this node. Returns `None` if the watcher must not rest.
     fn register(&self, io: &TopicIo, survey: &Survey, waiter: &Arc<Waiter>) -> Option<Vec<Waiting>> {
         let image = io.cluster.image();
+        let needs_time = self.needs.needs_time.load(Ordering::Relaxed);
+        if needs_time && !self.rest.notices_all_commits() {
+            return None;
+        }
         let mut waiting = Vec::new();
         for ((topic, _, index), surveyed) in &survey.partitions {
             let replica = io.partitions.replica(image.locate(topic, *index)?);
-            let Some(partition) = replica.filter(PartitionHandle::is_leader) else {
-                if self.needs.needs_time.load(Ordering::Relaxed) {
+            let Some(partition) = replica.filter(|replica| needs_time || replica.is_leader()) else {
+                if needs_time {
                     return None;
                 }
                 continue;
             };
             waiting.push(partition.wait(waiter));
             // Records that have arrived since the survey do not wake the waiter.
-            if partition.high_watermark().get() > surveyed.last_commit.0? {
+            if partition.high_watermark().get() > surveyed.last_commit.0? || !is_in_sync(io, &partition) {
                 return None;
             }
         }

@@ -6,9 +6,8 @@ use millrace_api::reports::GroupReport;
 use millrace_client::PendingOffsets;
 use millrace_connect::topics_of_sink;
 use millrace_connector_config::ConnectorSettings;
-use millrace_coordinator::runtime::shards::partition_of;
 use millrace_metadata::{CONSUMER_OFFSETS, ConnectorKind, Image};
-use millrace_model::{IntoOrdered as _, NodeId, lock};
+use millrace_model::{IntoOrdered as _, NodeId, coordinator_partition, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -61,7 +60,7 @@ impl SinkTopics {
         for name in self.groups() {
             let coordinator = image.topic(CONSUMER_OFFSETS).map_or_else(
                 || image.brokers().find(|it| !it.fenced).map(|it| it.id()),
-                |topic| topic.partition(partition_of(name, topic.partitions.len())).map(|it| it.leader),
+                |topic| topic.partition(coordinator_partition(name, topic.partitions.len())).map(|it| it.leader),
             );
             if coordinator == Some(node) && groups.iter().all(|it| it.group.name != *name) {
                 let group = GroupState { name: name.clone(), state: "Empty".to_owned(), protocol: String::new() };

@@ -6,9 +6,9 @@
 use super::RequestContext;
 use super::txn_wire::{code_since, producer, watched};
 use millrace_access::Operation;
-use millrace_coordinator::runtime::shards::partition_of;
 use millrace_coordinator::txn::{AddPartitions, TxnVersion};
 use millrace_metadata::CONSUMER_OFFSETS;
+use millrace_model::coordinator_partition;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
@@ -27,7 +27,7 @@ async fn add(cx: &RequestContext, request: &AddOffsetsToTxnRequest) -> Result<()
     cx.server.groups.coordinator_of(group).await.map_err(super::group_wire::code)?;
     let image = cx.server.cluster.image();
     let topic = image.topic(CONSUMER_OFFSETS).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let index = partition_of(group, topic.partitions.len());
+    let index = coordinator_partition(group, topic.partitions.len());
     let ask = AddPartitions {
         id: request.transactional_id.as_str().into(),
         producer: producer(request.producer_id.0, request.producer_epoch),

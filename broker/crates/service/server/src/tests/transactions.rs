@@ -3,11 +3,12 @@
 use super::node::{Node, PATIENCE, Stages};
 use super::records::{batch, name, produce};
 use crate::Options;
-use millrace_coordinator::runtime::shards::partition_of;
 use millrace_metadata::{Command, NewTopic, Placement, TRANSACTION_STATE};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Clock, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId as Producer, SystemClock, TopicId};
+use millrace_model::{
+    Clock, LeaderEpoch, PartitionId, ProducerEpoch, ProducerId as Producer, SystemClock, TopicId, coordinator_partition,
+};
 use millrace_partition::{Incident, RefusalReason};
 use millrace_peer::Peer;
 use millrace_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -435,7 +436,7 @@ async fn a_marker_of_an_operator_does_not_fence_a_coordinator_whose_epoch_is_old
     let node = Node::start().await;
     let mut operator = node.client().await;
     let id = topic(&mut operator).await;
-    let coordinator = partition_of("w", 3);
+    let coordinator = coordinator_partition("w", 3);
     let epoch = |index| LeaderEpoch::new(if PartitionId::new(index) == coordinator { 0 } else { 9 });
     let state = NewTopic {
         id: TopicId::new(Uuid::from_u128(5)),
