@@ -3,6 +3,10 @@
 use super::tiering::tier_transactions;
 use super::*;
 use crate::admin::ask;
+use millrace_protocol::messages::IncrementalAlterConfigsRequest;
+use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use millrace_tests::{delay, wire};
+use std::time::Duration;
 use tempfile::TempDir;
 
 pub(super) fn deploy(node: &Node, name: &str, config: &Value) {
@@ -59,6 +63,16 @@ fn damage(store: &Store, record: &Record) -> (PathBuf, Vec<u8>) {
     (part, original)
 }
 
+/// Sets the milliseconds for which a fetch waits for the bucket.
+fn set_bucket_wait(node: &Node, milliseconds: &'static str) {
+    const BROKER: i8 = 4;
+    let config =
+        AlterableConfig::default().with_name("remote.fetch.max.wait.ms".into()).with_value(Some(milliseconds.into()));
+    let brokers = AlterConfigsResource::default().with_resource_type(BROKER).with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![brokers]);
+    assert_eq!(wire::ask(&node.address("kafka"), &request).unwrap().responses[0].error_code, 0);
+}
+
 #[test]
 fn a_sink_and_a_mirror_read_committed_history_and_wait_at_a_damaged_object_with_its_name() {
     let store = Store::new();
@@ -80,6 +94,13 @@ fn a_sink_and_a_mirror_read_committed_history_and_wait_at_a_damaged_object_with_
     for (node, name) in connectors {
         until(|| trace(node, name), |text| text.contains(&damaged) && text.contains("or continue at offset"));
     }
+    // The fetches now end before the read fails, with neither records nor an error. A mirror reports once a second.
+    set_bucket_wait(&source, "1");
+    delay::past_timer(Duration::from_secs(3));
+    for (node, name) in connectors {
+        assert!(trace(node, name).contains(&damaged), "{name} no longer shows its error");
+    }
+    set_bucket_wait(&source, "500");
     sink.expect_text(&lines(&before));
     expect_records(&target, "orders", 0, &before);
 

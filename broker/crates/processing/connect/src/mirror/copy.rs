@@ -114,7 +114,7 @@ impl Round {
         let mut failed = Vec::new();
         for Member { name, mut progress, outcome, is_withheld, .. } in std::mem::take(&mut self.members) {
             let error = outcome.as_ref().and(copied.as_ref()).err();
-            // A throttle neither is a problem nor ends one.
+            // A response that withholds the records neither is a problem nor ends one.
             let is_known = !is_withheld || error.is_some();
             let pause = is_known.then(|| self.task.note(Subject::Partition(name.clone()), error)).flatten();
             if let Some(pause) = pause {

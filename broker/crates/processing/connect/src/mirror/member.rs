@@ -30,7 +30,7 @@ pub(super) struct Member {
     pub progress: Progress,
     pub parcels: VecDeque<Parcel>,
     pub outcome: Result<(), MirrorError>,
-    /// Whether a quota has kept the source from answering for it.
+    /// Whether the source has records for it but has returned none, as for a quota or while it waits for its bucket.
     pub is_withheld: bool,
     /// Whether the original or the fetch has no topic id.
     lacks_id: bool,
@@ -88,7 +88,11 @@ impl Member {
                 self.out_of_range(task, leader).await?;
             }
             Ok(FetchedPartition { diverges_at: Some(end), .. }) => return Err(self.lost(task, end.get())),
-            result => return Ok(Some(result?)),
+            result => {
+                let data = result?;
+                self.is_withheld = data.records.is_empty() && data.last_stable.get() > self.progress.offset;
+                return Ok(Some(data));
+            }
         }
         Ok(None)
     }
