@@ -75,6 +75,11 @@ impl Image {
 }
 
 impl Partition {
+    /// Returns true if it may have gone through a recovery or a restore. These can count a replica as in sync that has never had its records.
+    pub fn may_be_recovered(&self) -> bool {
+        self.leader_epoch.get() >= SKIPPED_EPOCHS
+    }
+
     /// Returns a replica on one of these brokers. Those that could lead until a power loss come first. One that a move adds may be nearly empty, so it comes last.
     fn best_survivor(&self, brokers: &[NodeId]) -> Option<NodeId> {
         self.replicas.iter().copied().filter(|id| brokers.contains(id)).min_by_key(|id| {

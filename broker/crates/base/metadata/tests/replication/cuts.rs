@@ -31,6 +31,7 @@ fn a_partition_gets_a_cut_only_when_no_complete_replica_is_left() {
     assert_eq!(causes(cluster.partition(0)), []);
     let (recovered, _) = cluster.image.recovered(&[NodeId::new(2)].into());
     assert_eq!(causes(recovered.partition(at(0)).unwrap().1), [CutCause::LostNodes]);
+    assert!(recovered.partition(at(0)).unwrap().1.may_be_recovered() && !cluster.partition(0).may_be_recovered());
     cluster.fence(&[2]);
     assert_eq!(cluster.elect(Some(&[0]), ElectionKind::Unclean), [Ok(1)]);
     assert_eq!(causes(cluster.partition(0)), [CutCause::UncleanElection]);

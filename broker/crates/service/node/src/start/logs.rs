@@ -39,9 +39,10 @@ pub(super) async fn prepare_directories(member: &Member<'_>, mut dirs: DataDirs)
     let mut missing = directories::locate(&dirs, cluster).await?;
     let replicas = directories::replicas_of(&image, options.node_id).into_iter().map(|(_, at)| at);
     let present = replicas.filter(|at| !missing.contains(at)).into_set();
-    // A log that the node has never created lacks no record.
+    // A log that the node has never created lacks no record, unless it replaces the replicas of lost nodes.
     if let Some(created) = created {
-        missing.retain(|at| created.contains(at) || on_lost_disks.contains(at));
+        let is_recovered = |at| image.partition(at).is_some_and(|(_, partition)| partition.may_be_recovered());
+        missing.retain(|at| created.contains(at) || on_lost_disks.contains(at) || is_recovered(*at));
     }
     // A power loss can remove the directory of a log, but only if nothing in it was synced.
     let first = dirs.first();
