@@ -1,5 +1,6 @@
 //! The records that plugins have refused, and what became of them. The JSON goes to other nodes and to HTTP clients.
 
+use millrace_model::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,7 @@ pub struct RefusalInfo {
     /// What the fault policy did with the record.
     pub effect: Effect,
     /// The plugin's reason.
-    pub reason: String,
+    pub reason: Message,
 }
 
 /// The place of a stored record. It is shown as `TOPIC/PARTITION@OFFSET`.

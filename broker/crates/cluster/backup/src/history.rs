@@ -80,7 +80,7 @@ impl BucketHistory {
             return ReadError::RemoteUnavailable(source.to_string());
         };
         let (name, partition) = (&topic.name, at.partition);
-        let offsets = format!("the offsets {from} to {}", end.plus(-1));
+        let offsets = message!("the offsets {from} to {}", end.plus(-1));
         // The reader of a view need not know the name of its source.
         let for_reader = format!("{offsets} of partition {partition} are unreadable: {source}");
         if self.bucket.is_lost() {

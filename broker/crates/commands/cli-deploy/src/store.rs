@@ -218,7 +218,7 @@ pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), Cl
             (partition, None, None) => format!("all of a batch for partition {partition}"),
         };
         let age = show_age(now.since(Timestamp::new(refusal.time_ms)));
-        vec![age, refusal.plugin, place, effect.to_owned(), refusal.reason]
+        vec![age, refusal.plugin, place, effect.to_owned(), refusal.reason.to_string()]
     };
     output.table(&["age", "plugin", "record", "effect", "reason"], refusals.into_iter().map(row));
     Ok(())

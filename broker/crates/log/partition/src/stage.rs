@@ -155,7 +155,7 @@ pub trait BatchStage: Send + Sync + fmt::Debug {
     }
 
     /// Returns the reason if the plugins must not run now, because an owner lacks a right. Earlier results must not be shown either.
-    fn objection(&self) -> Option<String> {
+    fn objection(&self) -> Option<Message> {
         None
     }
 

@@ -119,20 +119,20 @@ impl Connectors {
 
     /// Waits until a connector and its tasks have started. Returns the reason if one of them does not run. Its error can quote
     /// records, so it passes `shown`.
-    pub async fn started(&self, name: &str, shown: impl Fn(&Connector, &str) -> String) -> Option<String> {
+    pub async fn started(&self, name: &str, shown: impl Fn(&Connector, &str) -> String) -> Option<Message> {
         let has_begun = |connector: &Connector| {
             connector.runs().all(|(_, run)| run.state != RunState::Unassigned || run.broker.is_none())
         };
         let connector = self.wait(name, has_begun).await.ok()?;
         connector.runs().find_map(|(id, run)| {
-            let who = id.task.map_or_else(|| "the connector".to_owned(), |task| format!("task {task}"));
+            let who = id.task.map_or_else(|| "the connector".into(), |task| message!("task {task}"));
             match (run.state, run.trace.as_ref().map(|trace| shown(&connector, trace))) {
-                (RunState::Failed, Some(trace)) => Some(format!("{who} has failed: {trace}")),
-                (RunState::Restarting, Some(trace)) => Some(format!("{who} is tried again: {trace}")),
+                (RunState::Failed, Some(trace)) => Some(message!("{who} has failed: {trace}")),
+                (RunState::Restarting, Some(trace)) => Some(message!("{who} is tried again: {trace}")),
                 (RunState::Unassigned, _) if run.broker.is_none() => {
-                    Some(format!("{who} waits for its broker, which is down"))
+                    Some(message!("{who} waits for its broker, which is down"))
                 }
-                (RunState::Unassigned, _) => Some(format!("{who} has not started within {SETTLE:?}")),
+                (RunState::Unassigned, _) => Some(message!("{who} has not started within {SETTLE:?}")),
                 _ => None,
             }
         })

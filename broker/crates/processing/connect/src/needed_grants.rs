@@ -135,7 +135,11 @@ fn ungranted(
             None => format!("the connector is not granted the {kind} of `{setting}`; add it to {key}"),
         };
         let reason = if is_certain { reason } else { format!("{reason} if the connector must reach it") };
-        missing.push(MissingGrant { setting: setting.to_owned(), problem: problem(key, reason), is_certain });
+        missing.push(MissingGrant {
+            setting: setting.to_owned(),
+            problem: problem(key, reason).of_config(),
+            is_certain,
+        });
     }
     missing
 }

@@ -7,7 +7,7 @@ use crate::table_writers::TableWriters;
 use crate::timekeeper::SharedTime;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Grants, Stage, StartAt, StepInput, Topic, is_merged};
 use millrace_metrics::PluginMetrics;
-use millrace_model::{LogLimiter, lock};
+use millrace_model::{LogLimiter, Message, lock};
 use millrace_partition::BatchStage as _;
 use millrace_plugins::{Table, TopicStage};
 use millrace_topic_io::TopicIo;
@@ -153,7 +153,7 @@ impl Chain {
     }
 
     /// Returns the first step whose owner lacks a right, with the reason.
-    pub fn objection(&self) -> Option<(&Step, String)> {
+    pub fn objection(&self) -> Option<(&Step, Message)> {
         self.steps.iter().find_map(|step| Some((&**step, step.stage.objection()?)))
     }
 

@@ -227,7 +227,7 @@ impl Changelog {
         };
         let (batches, is_last) = io.compute(take).await??;
         if let Some(refused) = writer.produce(io, batches).await?.first() {
-            return Err(FollowError::StateRefused(refused.reason.to_string()));
+            return Err(FollowError::StateRefused(refused.reason.clone()));
         }
         Ok(is_last)
     }

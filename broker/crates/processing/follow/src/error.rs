@@ -1,12 +1,13 @@
 //! The errors of a task at the follow stage.
 
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, Message, Offset, own_words};
 use millrace_plugin_types::Fault;
 use millrace_plugins::Halt;
 use millrace_topic_io::TopicError;
 use thiserror::Error;
 
 /// Why records were not processed. The open transaction is aborted, and the task continues at its committed offset.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum FollowError {
@@ -21,14 +22,14 @@ pub enum FollowError {
     #[error("the inbox is not watched")]
     NotWatched,
     #[error("{reason}")]
-    Halted { reason: String, record: Option<Offset> },
+    Halted { reason: Message, record: Option<Offset> },
     #[error(
         "the redriven record from offset {offset} stops the plugin: {source}; fix the cause, or pause \
          the plugin and discard all redriven records with `millrace topic delete {inbox}`"
     )]
     RedrivenHalted { offset: Offset, inbox: String, source: Box<Self> },
     #[error("a dead letter is refused: {reason}")]
-    DeadLetterRefused { reason: String, record: Option<Offset> },
+    DeadLetterRefused { reason: Message, record: Option<Offset> },
     #[error("the record at offset {0} of the internal topic does not say where it comes from")]
     NoStamp(Offset),
     #[error("an output has refused a record that was held for a round")]
@@ -74,9 +75,9 @@ pub enum FollowError {
     )]
     ChangelogLost { changelog: String, source: Box<TopicError> },
     #[error("the stream time cannot be stored in {log}: {reason}")]
-    TimeRefused { log: String, reason: String },
+    TimeRefused { log: String, reason: Message },
     #[error("the state cannot be stored: {0}")]
-    StateRefused(String),
+    StateRefused(Message),
     #[error(transparent)]
     Table(millrace_plugins::TableError),
 }

@@ -114,9 +114,9 @@ struct Seen {
     /// The last check at which the offset had moved, or no records waited.
     since: (Instant, Timestamp),
     /// The last reason for which the task has stopped since then.
-    reason: Option<String>,
+    reason: Option<Message>,
     /// The error with which the attempts of the task end, and the time by which the next one would have failed.
-    failure: Option<(String, Instant)>,
+    failure: Option<(Message, Instant)>,
     /// The first offset of the oldest open transaction, and since when it is that.
     open: Option<(Offset, Instant)>,
 }
@@ -169,18 +169,18 @@ impl LagWatch {
     }
 
     /// Returns the reason for which the task has stopped, if that happened after a time.
-    fn reason(&self, since: Timestamp) -> Option<String> {
+    fn reason(&self, since: Timestamp) -> Option<Message> {
         let Task { plugins, chain, .. } = &*self.task;
         let (topic, main, partition) = self.task.names();
         let steps: Vec<_> = chain.steps.iter().map(|step| step.follow.known_as(topic).1).collect();
         let (step, mut halt) = plugins.last_halt(topic, partition, &steps)?;
         if step != main {
-            halt.reason = format!("the step {step} of its chain has stopped: {}", halt.reason);
+            halt.reason = message!("the step {step} of its chain has stopped: {}", halt.reason);
         }
         // The task can have stopped between two checks, just after it had moved.
         let is_current = halt.time_ms >= since.get().saturating_sub(1000);
         is_current.then(|| match halt.offset {
-            Some(offset) => format!("the record at offset {offset} cannot be processed: {}", halt.reason),
+            Some(offset) => message!("the record at offset {offset} cannot be processed: {}", halt.reason),
             None => halt.reason,
         })
     }

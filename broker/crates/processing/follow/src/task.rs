@@ -24,7 +24,7 @@ use compacted::Stop;
 use millrace_client::{OffsetSpec, Producer};
 use millrace_metadata::{FollowControl, StepName, is_merged, topic_of_file};
 use millrace_metrics::RecordBalance;
-use millrace_model::{Compression, Offset, ProblemSubject, TopicPartition};
+use millrace_model::{Compression, Message, Offset, ProblemSubject, TopicPartition};
 use millrace_partition::{PartitionHandle, RecordOffsets, StageContext};
 use millrace_plugin_types::Effect;
 use millrace_plugins::{Plugins, Stores};
@@ -142,11 +142,11 @@ impl Task {
     }
 
     /// Returns the text of an error, with the full disks that can have caused it.
-    pub fn explain(&self, error: &FollowError) -> String {
+    pub fn explain(&self, error: &FollowError) -> Message {
         match error {
-            FollowError::Topic(error) => self.io.explain(error).to_string(),
-            FollowError::NotOpen | FollowError::NotSynced(_) => self.io.cluster.disks().explain(error).to_string(),
-            _ => error.to_string(),
+            FollowError::Topic(error) => self.io.explain(error),
+            FollowError::NotOpen | FollowError::NotSynced(_) => self.io.cluster.disks().explain(error),
+            _ => Message::of(error),
         }
     }
 
@@ -342,7 +342,7 @@ impl Task {
     }
 
     /// Keeps the reason for which a step does not advance.
-    fn report_halt(&self, step: &Step, record: Option<Offset>, reason: String) {
+    fn report_halt(&self, step: &Step, record: Option<Offset>, reason: Message) {
         let context = self.context(record.map_or(RecordOffsets::None, RecordOffsets::From));
         step.stage.keep_refusal(&context, reason, Effect::Halted);
     }

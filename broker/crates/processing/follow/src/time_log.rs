@@ -170,7 +170,7 @@ impl TimeLog {
             batches.append(&output, (task.at.partition, RoutePartition::Same), record, 0)?;
         }
         match writer.produce(io, batches.close()?).await?.pop() {
-            Some(refused) => Err(FollowError::TimeRefused { log: name.to_owned(), reason: refused.reason.to_string() }),
+            Some(refused) => Err(FollowError::TimeRefused { log: name.to_owned(), reason: refused.reason }),
             None => Ok(()),
         }
     }

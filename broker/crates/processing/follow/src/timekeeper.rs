@@ -486,7 +486,7 @@ impl Timekeeper {
     }
 
     /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.
-    pub fn fail(&mut self, task: &Task, reason: String) -> FollowError {
+    pub fn fail(&mut self, task: &Task, reason: Message) -> FollowError {
         self.has_failed = true;
         let cause = message!(
             "the plugin cannot close the windows or fire the timers of partition {partition}: {reason}",

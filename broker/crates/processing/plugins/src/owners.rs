@@ -45,17 +45,17 @@ impl Owners {
     }
 
     /// Returns the reason if the plugins must not run now.
-    pub fn objection(&self) -> Option<String> {
-        self.overridden().or_else(|| self.missing_right().map(|reason| reason.to_string()))
+    pub fn objection(&self) -> Option<Message> {
+        self.overridden().or_else(|| self.missing_right())
     }
 
     /// Returns the reason if a change of another topic has stopped one of them. The metadata lists that problem.
-    pub fn overridden(&self) -> Option<String> {
+    pub fn overridden(&self) -> Option<Message> {
         let mut dependents = self.attachments.iter().filter(|it| uses_other_topics(it)).peekable();
         dependents.peek()?;
         let image = self.node.as_ref()?.cluster.image();
         let (topic, stop) = dependents.find_map(|it| image.stop_of(&self.topic, it))?;
-        Some(format!("{}; {}", stop.cause, stop.next_step(topic)))
+        Some(message!("{}; {}", stop.cause, stop.next_step(topic)))
     }
 
     fn missing_right(&self) -> Option<Message> {
@@ -94,13 +94,13 @@ pub(super) fn tenant(options: &Options, attachments: &[Attachment]) -> Tenant {
 
 impl Plugins {
     /// Returns the reason if the owner of an attachment may not write to a topic, or create it if it is missing.
-    pub fn objection_to_output(&self, image: &Image, attachment: &Attachment, name: &str) -> Option<String> {
+    pub fn objection_to_output(&self, image: &Image, attachment: &Attachment, name: &str) -> Option<Message> {
         let owner = Caller::from(attachment.owner.as_ref()?);
         let authorizer = self.0.options.node.as_ref()?.authorizer.get()?;
         let mut needed = vec![Right::topic(Operation::Write, name)];
         needed.extend(image.topic(name).is_none().then(|| Right::topic(Operation::Create, name)));
         let denied = KeptDecision::default().get(authorizer, image, || vec![(owner, needed)]).err()?;
-        Some(format!("the owner {denied}"))
+        Some(message!("the owner {denied}"))
     }
 }
 

@@ -178,7 +178,7 @@ impl AttachmentState {
             Effect::DeadLettered => Ok(refused),
             Effect::Dropped | Effect::StoredUnchanged => Ok(Vec::new()),
             Effect::BatchRefused | Effect::Halted => {
-                Err(Halt { record: Some(first.index), reason: first.reason.to_string(), is_of_full_disk: false })
+                Err(Halt { record: Some(first.index), reason: first.reason.clone(), is_of_full_disk: false })
             }
         }
     }
@@ -209,7 +209,7 @@ impl AttachmentState {
         let refusal = |record: &RecordRejection| {
             let mut refusal = refusal_of(context, &self.plugin, record, effect);
             if let Some(origin) = origin_of(record.index) {
-                refusal.reason = format!("it comes from {origin}: {}", record.reason);
+                refusal.reason = message!("it comes from {origin}: {}", record.reason);
                 refusal.origin = Some(origin);
             }
             refusal

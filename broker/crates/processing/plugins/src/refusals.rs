@@ -81,7 +81,7 @@ pub(super) fn refusal_of(
         record: Some(record.index),
         offset: context.offsets.of(record.index).map(Offset::get),
         origin: None,
-        reason: record.reason.to_string(),
+        reason: record.reason.clone(),
         effect,
     }
 }
@@ -116,7 +116,7 @@ mod tests {
             record: None,
             offset: Some(7),
             origin: None,
-            reason: String::new(),
+            reason: "".into(),
             effect: Effect::Halted,
         };
         for step in ["second", "of-another-chain"] {
@@ -137,7 +137,7 @@ mod tests {
             partition: 0,
             record: Some(record),
             offset: None,
-            reason: String::new(),
+            reason: "".into(),
             effect: Effect::Dropped,
         };
         let keep = |topic: &str, time, records: std::ops::Range<i32>| {

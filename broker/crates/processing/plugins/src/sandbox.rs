@@ -312,8 +312,8 @@ impl Sandbox {
 
     /// Makes the calls without records that are due up to a time, or the first ones if there are many. Their results get this trace.
     fn wake(&self, stores: &Stores, until: i64, trace: Trace, cancel: &CancelToken) -> Result<StepOutput, StepError> {
-        let woken =
-            wake(&self.pipeline, (stores, None), until, cancel).map_err(|halt| StepError::Failed(halt.reason))?;
+        let woken = wake(&self.pipeline, (stores, None), until, cancel)
+            .map_err(|halt| StepError::Failed(halt.reason.to_string()))?;
         discard_changes(stores)?;
         self.output(woken, &|_| trace)
     }

@@ -72,7 +72,7 @@ pub struct Halt {
     /// The position of the first record at fault in the batch, if it is because of a record.
     pub record: Option<i32>,
     /// The reason.
-    pub reason: String,
+    pub reason: Message,
     /// Whether the plugin does not start because the disk of this node is full.
     pub is_of_full_disk: bool,
 }
@@ -222,8 +222,8 @@ impl TopicStage {
     ///
     /// # Errors
     /// Fails if the plugin must not advance.
-    pub fn unreadable(&self, reason: &str, context: &StageContext) -> Result<bool, Halt> {
-        let refused = vec![RecordRejection { index: 0, reason: reason.to_owned().into() }];
+    pub fn unreadable(&self, reason: &Message, context: &StageContext) -> Result<bool, Halt> {
+        let refused = vec![RecordRejection { index: 0, reason: reason.clone() }];
         let Some(state) = self.states.first() else { return Ok(false) };
         let dead_letters = state.refuse(&self.plugins, context, refused, false)?;
         Ok(!dead_letters.is_empty())
@@ -377,7 +377,7 @@ impl TopicStage {
                 // The producer still has the records, as under the policy `reject`.
                 Err(DeadLetterError::Refused(reason)) => {
                     let message = failed(reason);
-                    self.keep_refusal(context, message.to_string(), self.effect_on_batches());
+                    self.keep_refusal(context, message.clone(), self.effect_on_batches());
                     return Err(StageOutcome::Rejected { records: refused.to_vec(), message });
                 }
             }
@@ -394,13 +394,13 @@ impl TopicStage {
         match outcome {
             StageOutcome::Unchanged | StageOutcome::Replaced(_) | StageOutcome::Dropped { .. } => return,
             StageOutcome::Rejected { records, message } if records.is_empty() => {
-                self.keep_refusal(context, message.to_string(), self.effect_on_batches());
+                self.keep_refusal(context, message.clone(), self.effect_on_batches());
                 if let Some(suppressed) = self.unreadable.admit(now) {
                     tracing::warn!(topic, %partition, reason = &**message, effect = effect(), suppressed, "a batch is malformed: plugins cannot read it");
                 }
             }
             StageOutcome::TooLarge(error) => {
-                let reason = format!("the batch has {size} bytes, and its {error}");
+                let reason = message!("the batch has {size} bytes, and its {error}");
                 self.keep_refusal(context, reason, self.effect_on_batches());
                 if let Some(suppressed) = self.too_large.admit(now) {
                     tracing::warn!(
@@ -410,7 +410,7 @@ impl TopicStage {
                 }
             }
             StageOutcome::Outgrown { message } => {
-                self.keep_refusal(context, message.to_string(), Effect::BatchRefused);
+                self.keep_refusal(context, message.clone(), Effect::BatchRefused);
                 if let Some(suppressed) = self.too_large.admit(now) {
                     tracing::warn!(topic, %partition, reason = &**message, suppressed, "the results of a batch are too large");
                 }
@@ -445,7 +445,7 @@ impl TopicStage {
     }
 
     /// Keeps the reason for which a whole batch was refused, or for which a plugin at the follow stage does not advance.
-    pub fn keep_refusal(&self, context: &StageContext, reason: String, effect: Effect) {
+    pub fn keep_refusal(&self, context: &StageContext, reason: Message, effect: Effect) {
         let time_ms = context.now.get();
         let partition = context.partition.get();
         let offset = context.offsets.of(0).map(Offset::get);
@@ -518,7 +518,7 @@ fn accepted(kept: Option<Batch>, dropped: &[i32]) -> StageOutcome {
 }
 
 fn halt(reason: impl fmt::Display) -> Halt {
-    Halt { record: None, reason: reason.to_string(), is_of_full_disk: false }
+    Halt { record: None, reason: Message::of(&reason), is_of_full_disk: false }
 }
 
 fn detached() -> StageOutcome {
@@ -563,7 +563,7 @@ impl BatchStage for TopicStage {
         Some(self.refresh_tables(partition)?.inspect(report_unloaded).boxed())
     }
 
-    fn objection(&self) -> Option<String> {
+    fn objection(&self) -> Option<Message> {
         self.owners.as_ref()?.objection()
     }
 

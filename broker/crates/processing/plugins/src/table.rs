@@ -16,7 +16,7 @@ use millrace_client::{FetchOptions, FetchPosition, OffsetSpec, PartitionRef};
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas, TopicSettings};
 use millrace_metadata::{LookupTable, Topic};
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, Offset, PartitionId, lock, millis};
+use millrace_model::{Batch, Message, Offset, PartitionId, lock, message, millis, own_words};
 use millrace_plugin_host::{KeyedStore, Values};
 use millrace_plugin_types::{Effect, Fault};
 use millrace_schema::{Lookups, Part, ReadError};
@@ -39,9 +39,9 @@ const EXTRA_PASSES: usize = 8;
 /// The bytes of records after which their rows are inserted. The few rows of many partitions share one job.
 const INSERT_BYTES: usize = 64 << 10;
 
-type Report<'a> = &'a (dyn Fn(String) + Sync);
+type Report<'a> = &'a (dyn Fn(Message) + Sync);
 /// Gets the reason why a record of a table, or the whole table, cannot be used.
-pub(super) type OwnedReport = Box<dyn Fn(String, Effect) + Send + Sync>;
+pub(super) type OwnedReport = Box<dyn Fn(Message, Effect) + Send + Sync>;
 
 /// Keeps the rows of tables within the node's budget, in memory or in files.
 pub trait TableFiles: Send + Sync {
@@ -57,6 +57,7 @@ pub(super) struct TableSource {
 }
 
 /// The reason why a table cannot be read.
+#[own_words]
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum TableError {
@@ -175,9 +176,9 @@ impl Table {
         // The cache of a view keeps futures that nobody polls. Such a future must neither hold the lock nor wait for it.
         let refresh = Box::pin(async move {
             let mut known = timeout_at(deadline, self.copy.lock()).await.ok()?;
-            let of_record = |reason: String| report(reason, Effect::Dropped);
+            let of_record = |reason: Message| report(reason, Effect::Dropped);
             let updated = self.update(&mut known, asked, &io, &plugins, &of_record).await;
-            updated.map_err(|error| report(error.to_string(), Effect::Halted)).ok().map(|(_, version)| version)
+            updated.map_err(|error| report(Message::of(&error), Effect::Halted)).ok().map(|(_, version)| version)
         });
         let refreshed = tokio::spawn(Tenant::current().run(refresh));
         timeout_at(deadline, refreshed).await.ok()?.ok()?
@@ -459,7 +460,7 @@ impl Update<'_> {
                 if matches!(error, ReadError::Catalog(_) | ReadError::UnknownId(_)) {
                     return Err(failure);
                 }
-                (self.report)(format!("{failure}; the key has no value until it gets another one"));
+                (self.report)(message!("{failure}; the key has no value until it gets another one"));
             }
             let timestamp = batch.header().base_timestamp.plus_ms(record.timestamp_delta()).get();
             rows.extend(key.map(|key| Row { partition, offset: *offset, timestamp, key, value }));
@@ -491,7 +492,7 @@ impl Update<'_> {
         let inserted = self.io.compute(insert).await?;
         let table = &self.topic.name;
         if let Some((partition, offset)) = inserted.map_err(|fault| TableError::File { table: table.clone(), fault })? {
-            (self.report)(format!(
+            (self.report)(message!(
                 "the record at {partition}:{offset} of the table {table} has replaced versions of its key with later \
                  timestamps; write the versions of a key in the order of their time"
             ));

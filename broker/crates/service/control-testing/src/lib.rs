@@ -186,7 +186,7 @@ impl PluginStore for Store {
             partition: 2,
             record: Some(3),
             offset: None,
-            reason: "no card".to_owned(),
+            reason: "no card".into(),
             effect: Effect::Dropped,
         };
         let unanswered = vec![UnansweredBroker { id: 3, reason: "it is down".to_owned() }];

@@ -282,7 +282,11 @@ impl Repair {
         if let Some((next, last)) = ranges.get(MAX_NAMED).zip(ranges.last()) {
             named.push(format!("some of {} to {}", next.start, last.end.plus(-1)));
         }
-        message!("the offsets {ranges} of {partition}", ranges = named.join(" and "), partition = self.handle.name())
+        message!(
+            "the offsets {ranges} of {partition}",
+            ranges = Message::own(named.join(" and ")),
+            partition = self.handle.name()
+        )
     }
 }
 

@@ -11,7 +11,7 @@ use crate::stamp::Stamp;
 use millrace_metadata::StepInput;
 use millrace_metrics::RecordBalance;
 use millrace_model::record::OwnedRecord;
-use millrace_model::{IntoOrdered as _, Offset, duration_of};
+use millrace_model::{IntoOrdered as _, Offset, duration_of, message};
 use millrace_partition::{PartitionHandle, RecordOffsets};
 use millrace_plugin_types::Effect;
 use millrace_problems::Code;
@@ -144,7 +144,8 @@ impl Task {
     pub(super) fn leave_out(&self, record: Offset, work: &mut Work<'_>) {
         let topic = &self.keys.main.topic;
         let partition = self.at.partition;
-        let reason = format!("{topic}/{partition}@{record} is left out, because its row was replaced or deleted since");
+        let reason =
+            message!("{topic}/{partition}@{record} is left out, because its row was replaced or deleted since");
         self.chain.main.stage.keep_refusal(&self.context(RecordOffsets::From(record)), reason, Effect::Dropped);
         work.count(0, RecordBalance::all_faulty(1, false));
     }

@@ -13,7 +13,7 @@ use millrace_dead_letters::follow::{Origin, collect, reference};
 use millrace_metadata::{StepInput, topic_of_file};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
-use millrace_model::{Batch, Compression, IntoOrdered as _, Offset};
+use millrace_model::{Batch, Compression, IntoOrdered as _, Offset, message};
 use millrace_partition::{RecordOffsets, RecordRejection};
 use millrace_plugins::{Processed, RecordOrigins};
 use millrace_topic_io::output::OutputBatch;
@@ -68,7 +68,7 @@ impl Task {
         for RecordRejection { index, reason } in self.send_dead_letters(at, writer, work.codec, letters).await? {
             let dead_letter = usize::try_from(index).ok().and_then(|it| dead_letters.get(it));
             let record = dead_letter.and_then(|it| offset_at(offsets, it.index));
-            let error = FollowError::DeadLetterRefused { reason: reason.to_string(), record };
+            let error = FollowError::DeadLetterRefused { reason, record };
             // The topic does not have the result of an earlier step.
             let Some(dead_letter) = dead_letter.filter(|_| !passage.are_results) else { return Err(error) };
             self.send_reference(at, writer, &dead_letter.reason, error).await?;
@@ -132,7 +132,7 @@ impl Task {
         at: Offset,
         error: &TopicError,
     ) -> Result<Option<FollowError>, FollowError> {
-        let reason = format!("the batch at offset {at} cannot be read: {error}");
+        let reason = message!("the batch at offset {at} cannot be read: {error}");
         let error = FollowError::Halted { reason: reason.clone(), record: Some(at) };
         match self.step(0)?.stage.unreadable(&reason, &self.context(RecordOffsets::From(at))) {
             Ok(true) => self.send_reference(0, writer, &reason, error).await?,

@@ -5,7 +5,7 @@ use crate::FollowError;
 use crate::chain::Step;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_metadata::{ApplyError, Attachment, Command, Image, NewTopic, topic_of_file};
-use millrace_model::message;
+use millrace_model::{Message, message};
 use millrace_partition::RecordRejection;
 use millrace_topic_io::TopicError;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl Task {
                     .map_err(|reserved| TopicError::NotCreated { topic: name.clone(), source: reserved.into() })?;
                 let create = Command::CreateTopics { topics: vec![self.like_first_output(&image, step, &name)?] };
                 match image.apply(image.index() + 1, &Command::All(vec![create.clone()])) {
-                    (_, Err(collision @ ApplyError::TopicCollides { .. })) => objection = Some(collision.to_string()),
+                    (_, Err(collision @ ApplyError::TopicCollides { .. })) => objection = Some(Message::of(&collision)),
                     // Other errors pass, such as a lack of brokers. The controller decides about them.
                     (next, _) => {
                         image = next;
@@ -65,20 +65,20 @@ impl Task {
     }
 
     /// Returns why a topic cannot become an output, after so many others have.
-    fn objection_to_output(&self, image: &Image, step: &Step, name: &str, added: usize) -> Option<String> {
+    fn objection_to_output(&self, image: &Image, step: &Step, name: &str, added: usize) -> Option<Message> {
         let source = &self.keys.main.topic;
         let of_file = image.topics_of_file(topic_of_file(source)).flat_map(|topic| &topic.attachments);
         if of_file.filter_map(Attachment::dead_letters).any(|dead_letters| dead_letters == name) {
-            return Some("it has the dead letters of this topic".to_owned());
+            return Some("it has the dead letters of this topic".into());
         }
         let unusable = match image.topic(name) {
-            Some(_) => image.check_output(source, name).err().map(|error| error.to_string()),
-            None => image.is_guarded(name).then(|| "it had plugins and was deleted; apply its topic file".to_owned()),
+            Some(_) => image.check_output(source, name).err().map(|error| Message::of(&error)),
+            None => image.is_guarded(name).then(|| "it had plugins and was deleted; apply its topic file".into()),
         };
         let count = step.attachment.routed_outputs().len() + added;
         let max = step.attachment.routed().map_or(0, |routed| routed.max);
         let full =
-            || format!("the plugin has named {count}, and `routed-outputs.max` is {max}; raise that, or delete some");
+            || message!("the plugin has named {count}, and `routed-outputs.max` is {max}; raise that, or delete some");
         let denied = self.plugins.objection_to_output(image, &step.attachment, name);
         denied.or(unusable).or_else(|| (count >= max as usize).then(full))
     }

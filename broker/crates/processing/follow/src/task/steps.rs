@@ -14,7 +14,7 @@ use crate::timekeeper::Timekeeper;
 use millrace_metrics::RecordBalance;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::Records;
-use millrace_model::{Batch, Compression, Offset};
+use millrace_model::{Batch, Compression, Offset, message};
 use millrace_partition::RecordOffsets;
 use millrace_plugins::{Processed, RecordOrigin, RecordOrigins, Stores};
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Task {
     fn refuse_new_key(&self, step: &Step, record: Option<Offset>) -> FollowError {
         let name = &step.follow.name;
         let aggregate = &self.chain.main.follow.name;
-        let reason = format!(
+        let reason = message!(
             "{name} has changed the key of the record, so {aggregate} would count it in the wrong partition; remove \
              `repartition = false` from {name}, or give {aggregate} `partitions`"
         );

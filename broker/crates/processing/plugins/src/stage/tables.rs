@@ -4,7 +4,7 @@ use super::TopicStage;
 use crate::Plugins;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use millrace_model::PartitionId;
+use millrace_model::{Message, PartitionId};
 use millrace_plugin_types::{Effect, RefusalInfo};
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ impl TopicStage {
             let topic = Arc::clone(&self.topic);
             let plugin = attachment.plugin.to_string();
             let partition = partition.get();
-            let report = move |reason: String, effect: Effect| {
+            let report = move |reason: Message, effect: Effect| {
                 let time_ms = plugins.clock.now().get();
                 let plugin = plugin.clone();
                 let refusal = RefusalInfo {

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use millrace_model::builder::{BatchBuilder, Section};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Timestamp, rewrite};
+use millrace_model::{Timestamp, message, rewrite};
 use millrace_partition::RecordRejection;
 use millrace_plugin_host::{CancelToken, ResultOrdering, Stores, Woken};
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl TopicStage {
             }
             let wake = move |cancel: &CancelToken| wake(&pipeline, (&stores, session), until, cancel);
             let woken = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, wake).await;
-            woken.unwrap_or_else(|| Err(halt("the broker panicked while it ran the plugin")))
+            woken.unwrap_or_else(|| Err(halt(message!("the broker panicked while it ran the plugin"))))
         })
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn wake(
         if state.is_for_author {
             return halt(fault);
         }
-        halt(format!("{} cannot close its windows or fire its timers: {fault}", attached.options().name))
+        halt(message!("{} cannot close its windows or fire its timers: {fault}", attached.options().name))
     })?;
     metrics.calls.inc_by(calls);
     metrics.seconds.observe(Duration::from_nanos(clock.monotonic_ns().saturating_sub(began)));
