@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 /// The fields at the top of a body that have texts for people.
 const TEXTS: [&str; 6] = ["error", "message", "problems", "warnings", "impacts", "reason"];
 
+/// The field with a list of objects that have such fields.
+const REFUSALS: &str = "refusals";
+
 /// The fields of a problem that have its place in the caller's own files.
 const PLACES: [&str; 2] = ["file", "key"];
 
@@ -65,9 +68,12 @@ fn hide_in(value: &mut Value, is_text: bool, show: &dyn Fn(&str) -> String) -> b
         }
         Value::Array(items) => items.iter_mut().for_each(|item| has_changed |= hide_in(item, is_text, show)),
         Value::Object(fields) => {
-            let has_text = |name: &str| if is_text { !PLACES.contains(&name) } else { TEXTS.contains(&name) };
-            for (_, field) in fields.iter_mut().filter(|(name, _)| has_text(name)) {
-                has_changed |= hide_in(field, true, show);
+            for (name, field) in fields {
+                let name = name.as_str();
+                let has_text = if is_text { !PLACES.contains(&name) } else { TEXTS.contains(&name) };
+                if has_text || name == REFUSALS {
+                    has_changed |= hide_in(field, has_text, show);
+                }
             }
         }
         _ => {}

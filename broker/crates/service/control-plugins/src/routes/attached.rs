@@ -95,7 +95,7 @@ async fn usage(call: Call) -> Answer {
 
 async fn refusals(service: Arc<PluginService>, call: Call) -> Answer {
     let answer = service.refusals(&call.caller, call.name()).await?;
-    Ok(with_messages(json(&answer), Vec::new()))
+    Ok(with_messages(json(&answer), answer.refusals.into_iter().map(|refusal| refusal.reason).collect()))
 }
 
 async fn plugin_logs(service: Arc<PluginService>, call: Call) -> Answer {
