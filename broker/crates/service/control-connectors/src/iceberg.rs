@@ -12,7 +12,7 @@ use millrace_config::client::get;
 use millrace_connect::{Connectors, IcebergTable, LoadedTable, TableName, iceberg_topics};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, required};
 use millrace_metadata::{Connector, Image, Relation};
-use millrace_model::{Clock, join_all};
+use millrace_model::{Clock, join_all, message};
 use millrace_plugins::Plugins;
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ impl CatalogService {
         let Some(table) = found.pop() else { return Ok(None) };
         if found.iter().any(|other| other.metadata.table_uuid != table.metadata.table_uuid) {
             let reason =
-                format!("several connectors write a table {}; use the name of one as the warehouse", table.name);
+                message!("several connectors write a table {}; use the name of one as the warehouse", table.name);
             return Err(ControlError::Other { kind: ErrorKind::InvalidRequest, reason });
         }
         let has_counts = iceberg_topics(&table)?
@@ -180,7 +180,7 @@ impl CatalogService {
         }
         let loaded = required(&self.connectors)?.load_iceberg_table(connector, table).await;
         if loaded.is_err() && !self.guard.may_see_errors(caller, connector) {
-            let reason = format!(
+            let reason = message!(
                 "this node cannot load the table {}; a user with READ on its connector is told the cause",
                 table.name
             );

@@ -32,7 +32,7 @@ use millrace_control_plan::with_durations;
 use millrace_metadata::{
     Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState, TraceKind,
 };
-use millrace_model::Message;
+use millrace_model::{Message, message};
 use millrace_plugin_types::{ConnectorOffset, FieldProblem};
 use millrace_plugins::connector_subject;
 use millrace_topic_io::TopicIo;
@@ -308,7 +308,7 @@ impl ConnectorService {
     fn seen(&self, name: &str, expected: &ExpectQuery) -> Result<Option<Arc<Connector>>, ControlError> {
         let connector = self.connector(name).ok();
         let present = connector.as_ref().map(|connector| revision(&shown(&connector.spec))).unwrap_or_default();
-        require_revision(expected, &present, &format!("the connector {name}"))?;
+        require_revision(expected, &present, &message!("the connector {name}"))?;
         Ok(connector.filter(|_| expected.expect.is_some()))
     }
 

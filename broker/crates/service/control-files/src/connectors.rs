@@ -121,7 +121,7 @@ impl FileService {
         });
         let located = |MissingGrant { setting, problem, .. }: &MissingGrant| {
             let has_grant = file.settings.contains_key(&problem.field);
-            file.problem(if has_grant { &problem.field } else { setting }, &problem.reason)
+            file.problem(if has_grant { &problem.field } else { setting }, problem.message())
         };
         let ungranted = missing_grants.iter().filter(|it| it.is_certain).map(located);
         plan.warnings.extend(missing_grants.iter().filter(|it| !it.is_certain).map(|it| located(it).message()));

@@ -13,6 +13,7 @@ use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ErrorKind, SchemaQuery};
 use millrace_config::kafka_keys::{PartSchemas, SubjectName, TopicSchemas, is_schema_key};
 use millrace_control::{ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, Registries};
+use millrace_model::{Message, message};
 use millrace_registry::{ImportAnswer, ImportRequest, SchemaAnswer};
 use millrace_schema::{Query, SchemaId};
 use std::collections::BTreeMap;
@@ -56,7 +57,7 @@ impl SchemaService {
             (None, _) => Ok(self.registries.registry()?.texts(caller, query).await?),
             // No ACL is about the subjects of an outside registry, and the node reads it with its own credentials.
             (_, Some(subject)) if !is_of_topic(&settings, subject) => {
-                Err(invalid(format!("{subject:.250?} is no subject of this topic")))
+                Err(invalid(message!("{subject:.250?} is no subject of this topic")))
             }
             (Some(outside), _) => outside.texts(&query).await.map_err(ControlError::unavailable),
         }
@@ -95,13 +96,13 @@ fn is_subject_of(part: &PartSchemas, subject: &str) -> bool {
     }
 }
 
-fn query(settings: &TopicSchemas, SchemaQuery { id, subject }: &SchemaQuery) -> Result<Query, String> {
+fn query(settings: &TopicSchemas, SchemaQuery { id, subject }: &SchemaQuery) -> Result<Query, Message> {
     let parse = |id: &String| id.parse().map(SchemaId::Number).or_else(|_| id.parse().map(SchemaId::Guid));
     let id = id.as_ref().map(parse).transpose().map_err(|_| "the id is neither a number nor a GUID")?;
     match (id, subject.as_deref()) {
         (Some(id), Some(subject)) => Ok(Query::InSubject { subject: subject.into(), id }),
         (Some(id), None) => Ok(Query::Id { context: settings.context.clone(), id }),
         (None, Some(subject)) => Ok(Query::Latest { subject: subject.into() }),
-        (None, None) => Err("the query needs an id or a subject".to_owned()),
+        (None, None) => Err("the query needs an id or a subject".into()),
     }
 }

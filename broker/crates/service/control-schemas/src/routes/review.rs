@@ -10,6 +10,7 @@ use millrace_control::requests::require_revision;
 use millrace_http::{ApiError, json};
 use millrace_metadata::Image;
 use millrace_metadata::schemas::{SchemaRefusal, Version};
+use millrace_model::message;
 use millrace_registry::outside::OutsideRegistries;
 use millrace_registry::{Deleted, Prepared, Reader, RegistryError};
 use schemars::JsonSchema;
@@ -83,7 +84,7 @@ pub(super) async fn check_revision(call: &RegistryCall) -> Answer<()> {
     let expected: ExpectQuery = call.query().map_err(ApiError::from)?;
     call.registry()?.catch_up().await?;
     let present = status_of(call).await?.revision;
-    Ok(require_revision(&expected, &present, &format!("the subject {} or its use", call.subject()?))?)
+    Ok(require_revision(&expected, &present, &message!("the subject {} or its use", call.subject()?))?)
 }
 
 async fn status_of(call: &RegistryCall) -> Answer<SubjectStatus> {

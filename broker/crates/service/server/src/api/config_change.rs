@@ -331,7 +331,7 @@ fn subscription(image: &Image, change: &Change) -> Result<Command, Refused> {
         return refuse("Subscription name can't be empty");
     }
     let settings = SubscriptionSettings::resolve(&configs).or_else(|error| match error {
-        KeyError::Conflict { reason, .. } => refuse(reason),
+        KeyError::Conflict { reason, .. } => refuse(reason.to_string()),
         error => Err(invalid(&error)),
     })?;
     crate::telemetry::check_patterns(&settings.patterns).map_err(|reason| (ErrorCode::InvalidConfig, Some(reason)))?;

@@ -115,7 +115,7 @@ impl SchemaChecks {
                 }
                 match is_new {
                     true => Problems::check(problems)?,
-                    false => plan.warnings.extend(problems.iter().map(Problem::to_string)),
+                    false => plan.warnings.extend(problems.iter().map(Problem::message)),
                 }
             }
             Ok(())
@@ -136,7 +136,7 @@ impl SchemaChecks {
     }
 
     /// Returns a warning if the configs of a topic or a view do not fit the schemas that there are.
-    async fn warning_about_formats(&self, image: &Image, topic: &Topic, wanted: &Desired) -> Option<String> {
+    async fn warning_about_formats(&self, image: &Image, topic: &Topic, wanted: &Desired) -> Option<Message> {
         const LINE: &str = "\"millrace.value.format\" = \"registry\"";
         let name = &topic.name;
         let source = image.source(topic);
@@ -144,11 +144,11 @@ impl SchemaChecks {
         let SubjectName::Fixed(subject) = &value.subject else { return None };
         if topic.view_of.is_some() {
             let is_futile = value.format == RecordFormat::Json && !is_typed(source);
-            is_futile.then(|| format!("{name} shows the values of {} as they are, until that has {LINE}", source.name))
+            is_futile.then(|| message!("{name} shows the values of {} as they are, until that has {LINE}", source.name))
         } else if !value.is_declared && wanted.file.schemas.iter().any(|schema| schema.subject.value == **subject) {
-            Some(format!("{name} has a schema, but plugins and commands get its bytes; add {LINE} to [topic.config]"))
+            Some(message!("{name} has a schema, but plugins and commands get its bytes; add {LINE} to [topic.config]"))
         } else if value.validation > Validation::None && is_typed(topic) && self.latest(image, topic).await.is_none() {
-            Some(format!("{name} refuses all values until the subject {subject} has a schema"))
+            Some(message!("{name} refuses all values until the subject {subject} has a schema"))
         } else {
             None
         }
