@@ -9,6 +9,7 @@
 mod start;
 mod time;
 
+use millrace_model::own_words;
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::sandbox::{Destination, Portion, Runner, Step, StepError, StepOutput};
@@ -24,6 +25,7 @@ const END_OF_TIME: i64 = 1 << 60;
 const NAMED_FIELDS: usize = 10;
 
 /// The reason why a step of a plan cannot run.
+#[own_words]
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
 pub enum RunnerError {

@@ -9,7 +9,7 @@ use super::shapes::{CommonShape, common_shape, describe, shape_of_rows, widen};
 use super::stored::{StoredColumn, columns_read};
 use super::tags::{self, SubjectTags, TooManyTags};
 use super::{TopicColumns, Versions};
-use millrace_model::BoxError;
+use millrace_model::{BoxError, own_words};
 use millrace_schema::{Kin, Part, ReadError, Writer};
 use millrace_sql::Plan;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,7 @@ pub(crate) struct SourceReads {
 }
 
 /// What a schema has in place of that which a query was planned for.
+#[own_words]
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Difference {
     /// One of the conflicts of a [`CommonShape`].
@@ -58,6 +59,7 @@ pub(super) enum Difference {
 }
 
 /// A key or a value whose schema a query cannot read.
+#[own_words]
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("the {} has the schema {id}, in which {difference}", .part.name())]
 pub(crate) struct Misfit {
@@ -66,6 +68,7 @@ pub(crate) struct Misfit {
     difference: Difference,
 }
 
+#[own_words]
 #[derive(Debug, thiserror::Error)]
 #[error("the plan of the query is not valid: {0}")]
 struct InvalidPlan(serde_json::Error);
@@ -185,6 +188,7 @@ fn compare_shapes(path: &str, planned: &Shape, present: &Shape) -> Result<(), Di
 }
 
 /// Why an ad hoc query cannot read a key or a value.
+#[own_words]
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum AdHocMisfit {
     #[error(transparent)]
