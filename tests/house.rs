@@ -764,6 +764,43 @@ fn a_string_as_an_error_is_found_in_each_kind_of_declaration() {
     }
 }
 
+/// Returns the beginnings of the reasons of problems that are one operand as a whole, and of the errors without marks.
+fn finished_texts(code: &str) -> Vec<String> {
+    let code: String = code.split_whitespace().collect();
+    let mut found = Vec::new();
+    for (at, call) in code.match_indices(".problem(") {
+        let reason = code[at + call.len()..].split([')', ';']).next().unwrap_or_default();
+        let is_message = reason.starts_with("Message::") || reason.starts_with("message!");
+        if !is_message && (reason.starts_with('"') || reason.contains("format!") || reason.ends_with(".to_string(")) {
+            found.push(reason.to_owned());
+        }
+    }
+    for (at, _) in code.match_indices("#[derive(") {
+        let derived = code[at..].split(']').next().unwrap_or_default();
+        if derived.ends_with("Error)") && !code[..at].ends_with("#[own_words]") {
+            found.push(code[at..].chars().take(80).collect());
+        }
+    }
+    found
+}
+
+/// Hidden topics are searched for in operands. One with the name `the` would garble a sentence that has become an operand.
+/// The constructors of the port's errors take no `String`, but the problems of files take any text.
+#[test]
+fn the_errors_and_the_problems_of_files_on_the_http_port_keep_their_own_words() {
+    let sample = "a.problem(\"\"); a.problem(format!(b)); a.problem(b.to_string()); a.problem(message!(b)); \
+        #[derive(Debug, Error)] struct A; #[own_words] #[derive(Debug, Error)] struct B;";
+    assert_eq!(finished_texts(sample).len(), 4);
+
+    let mut wrong = Vec::new();
+    for (path, code) in sources("broker/crates/service") {
+        if path.starts_with("broker/crates/service/control") && !path.contains("tests") {
+            wrong.extend(finished_texts(&without_tests(&code)).into_iter().map(|text| format!("{path}: {text}")));
+        }
+    }
+    assert!(wrong.is_empty(), "use message!, or put #[own_words] above #[derive(Error)]:\n{}", wrong.join("\n"));
+}
+
 /// Returns the lines of a test file that sleep, or assert an upper bound on elapsed time in a test that is not ignored.
 fn lines_that_depend_on_time(code: &str) -> Vec<&str> {
     let (mut found, mut is_ignored, mut in_assert) = (Vec::new(), false, false);

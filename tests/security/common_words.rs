@@ -9,10 +9,11 @@ use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicPr
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, ProduceRequest, TopicName};
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 use crate::generated::world;
 use crate::sasl_client::{SaslClient, text};
-use crate::site::Site;
+use crate::site::{Site, files};
 
 const WORDS: [&str; 12] =
     ["already", "field", "is", "key", "not", "of", "plugin", "records", "schema", "table", "the", "topic"];
@@ -27,9 +28,9 @@ fn start() -> Site {
         )
     };
     let views = WORDS.map(view);
-    let mut files = vec!["[topic]\nname = 'eve-in'"];
-    files.extend(views.iter().map(String::as_str));
-    site.apply("admin", &files);
+    let mut texts = vec!["[topic]\nname = 'eve-in'"];
+    texts.extend(views.iter().map(String::as_str));
+    site.apply("admin", &texts);
     site
 }
 
@@ -64,6 +65,10 @@ fn the_errors_of_kafkas_requests_keep_their_own_words() {
     let [message, reason] = refusal(&mut eve, Some(b"k"), "reject look into records");
     assert_eq!(reason, "look into (hidden)");
     assert_eq!(message, format!("dynamic@1.0.0 refuses 1 of 1 records; record 0: {reason}"));
+
+    let kept = site.get("eve", "/v1/topics/eve-checked/refusals");
+    let reasons = Vec::from_iter(kept["refusals"].as_array().unwrap().iter().map(|refusal| &refusal["reason"]));
+    assert_eq!(reasons, ["the plugin's stack overflowed", "look into (hidden)"]);
 
     let [message, reason] = refusal(&mut eve, None, "keep");
     assert_eq!(reason, "Compacted topic cannot accept message without key in topic partition eve-checked-0");
@@ -114,4 +119,81 @@ fn the_errors_of_connect_the_registry_and_iceberg_and_a_schema_conflict_keep_the
     };
     let causes = until(causes, |causes| !causes.is_empty());
     assert_eq!(causes, ["mask-fields hides the field email of eve-typed, which the schema 1 lacks"]);
+}
+
+const EVENTS: &str = "[topic]\nname = 'hr-events'\npartitions = 2";
+
+/// Returns requests that change nothing, and get an error, a warning or an impact.
+fn requests_with_texts() -> Vec<(&'static str, Value)> {
+    let plan = |text: &str| ("POST /v1/plan", files(&[text]));
+    let query = |sql: &str| plan(&format!("[topic]\nname = 'hr-copy'\nquery = '{sql}'"));
+    let plugin = |keys: &str| plan(&format!("{EVENTS}\n[[plugin]]\n{keys}"));
+    vec![
+        ("GET /v1/topics/hr-events/records?limit=0", Value::Null),
+        ("GET /v1/topics/hr-events/records/0/7", Value::Null),
+        ("GET /v1/topics/hr-events/keys", Value::Null),
+        ("POST /v1/topics/hr-view/records", json!(1)),
+        ("POST /v1/topics/hr-events/records?partition=9", json!(1)),
+        ("DELETE /v1/topics/hr-events", Value::Null),
+        ("POST /v1/topics", json!({"name": "hr-events"})),
+        ("POST /v1/topics/hr-events/configs", json!({"set": {"cleanup.policy": "?"}})),
+        ("POST /v1/topics/hr-events/partitions", json!({"total": 3, "dry_run": true})),
+        ("POST /v1/topics/hr-view/trim", json!({"before": "end"})),
+        ("POST /v1/topics/hr-copy/rollback", Value::Null),
+        ("GET /v1/groups/hr-none", Value::Null),
+        ("POST /v1/plan", json!({"misspelt": 1})),
+        ("POST /v1/sql", json!({"query": "SELECT 1 +"})),
+        ("POST /v1/preview", json!({"delete-topics-cascade": ["hr-events"]})),
+        plan(&EVENTS.replace("partitions", "partitons")),
+        plan(&EVENTS.replace('2', "1")),
+        plan("[topic]\nname = 'hr-view'"),
+        query("SELECT * FROM hr-view"),
+        query("SELECT nothing(1) FROM hr-events"),
+        query("SELECT count(*) FROM hr-events"),
+        plugin("stage = 'follow'\nquery = 'SELECT *'\noutputs = ['hr-none']"),
+        plugin("stage = 'produce'\nuse = 'mask-fields@77'"),
+    ]
+}
+
+#[test]
+fn errors_warnings_and_impacts_hide_nothing_if_each_of_their_words_becomes_a_hidden_topic() {
+    let site = Site::start();
+    site.grant("alice", &["all topic hr-*", "all group hr-*"]);
+    let view = "[topic]\nname = 'hr-view'\nkind = 'view'\nof = 'hr-events'\n\
+        [[plugin]]\nstage = 'fetch'\nquery = 'SELECT number'";
+    let copy = "[topic]\nname = 'hr-copy'\nquery = 'SELECT * FROM hr-events'";
+    site.apply("alice", &[EVENTS, "[topic]\nname = 'hr-people'", view, copy]);
+    let texts = |(route, body): &(&str, Value)| {
+        let (_, answer) = site.ask("alice", route, body);
+        let impacts = answer["impacts"].as_array().into_iter().flatten();
+        let of_impacts = impacts.flat_map(|impact| [&impact["subject"], &impact["reason"]]);
+        let others = ["error", "problems", "warnings"].into_iter().filter_map(|field| answer.get(field));
+        let texts = Vec::from_iter(others.chain(of_impacts).map(Value::to_string));
+        assert!(!texts.is_empty(), "{route}: {answer}");
+        texts.join(" ")
+    };
+    let requests = requests_with_texts();
+    let before = Vec::from_iter(requests.iter().map(texts));
+
+    // One sink connects all words with a topic of Alice.
+    let pieces = before.iter().flat_map(|text| text.split(|letter: char| !letter.is_ascii_alphabetic()));
+    let words: BTreeSet<_> = pieces.map(str::to_lowercase).filter(|word| !word.is_empty()).collect();
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+    site.create(&words);
+    let dir = tempfile::tempdir().unwrap();
+    let config = json!({
+        "connector.class": "file-sink",
+        "topics": format!("hr-people,{}", words.join(",")),
+        "file": dir.path().join("out"),
+        "grants.write": dir.path(),
+    });
+    let sink = json!({"name": "words", "initial_state": "STOPPED", "config": config});
+    assert_eq!(site.ask("admin", "POST /connectors", &sink).0, 201);
+
+    for after in requests.iter().map(texts) {
+        assert!(!after.contains("(hidden)"), "{after}");
+    }
+    // The words are hidden in operands, such as the names of the plugins in the store.
+    let unknown = texts(&("POST /v1/plan", files(&[&format!("{EVENTS}\n[[plugin]]\nstage = 'produce'\nuse = 'x'")])));
+    assert!(unknown.contains("the plugin store has no plugin x") && unknown.contains("split, (hidden),"), "{unknown}");
 }
