@@ -8,6 +8,7 @@
 
 use crate::batch::{Attributes, Batch, BatchHeader, CRC_AT, CRC_FROM, HEADER_LEN, LENGTH_BIAS, crc};
 use crate::codec::{self, CodecError, Compression};
+use crate::own_words;
 use crate::record::encode::{self, HeaderSource, RecordParts};
 use crate::record::{RecordError, RecordView};
 use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};

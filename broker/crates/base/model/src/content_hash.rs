@@ -1,5 +1,6 @@
 //! The hash that identifies a WebAssembly component by its content.
 
+use crate::own_words;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use std::fmt;
