@@ -28,7 +28,7 @@ import org.apache.kafka.streams.kstream.Windowed;
  */
 public final class SteadyApplication {
     private static final Duration START_TIMEOUT = Duration.ofMinutes(3);
-    private static final Duration STOP_TIMEOUT = Duration.ofMinutes(1);
+    private static final Duration STOP_TIMEOUT = Duration.ofMinutes(2);
     private static final Duration JOIN_DISTANCE = Duration.ofSeconds(2);
 
     /**
@@ -38,7 +38,7 @@ public final class SteadyApplication {
     private static final Duration JOIN_GRACE = Duration.ofMinutes(1);
 
     /** After the default of 10 s, an overloaded application would lose its transaction and restore all its states. */
-    private static final int TRANSACTION_TIMEOUT_MS = 120_000;
+    private static final int TRANSACTION_TIMEOUT_MS = 300_000;
 
     private final String bootstrap;
     private final String stateDirectory;

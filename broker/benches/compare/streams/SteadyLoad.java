@@ -34,7 +34,10 @@ final class SteadyLoad {
     private static final long MAX_LAG_MS = 1000;
 
     private static final long MAX_LEAD_IN_MS = 8000;
-    private static final Duration PRIMER_TIMEOUT = Duration.ofSeconds(90);
+
+    /** A commit of Streams waits for the brokers once for each task with state, so the first one can take minutes. */
+    private static final Duration PRIMER_TIMEOUT = Duration.ofMinutes(4);
+
     private static final Duration RESULTS_TIMEOUT = Duration.ofSeconds(15);
 
     /** The times of the records, in milliseconds since the first one was due. */
