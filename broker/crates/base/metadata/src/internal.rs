@@ -146,11 +146,12 @@ impl InternalTopic {
     }
 
     /// Returns the `segment.bytes` that the brokers give by default to a topic whose segments they close earlier, because
-    /// they need only the last record of each key.
+    /// they need only the last record of each key, or only the records that are not processed yet.
     pub const fn usual_segment_bytes(self) -> Option<u32> {
         match self {
             Self::Groups | Self::Transactions => Some(100 << 20),
             Self::Changelog => Some(16 << 20),
+            Self::Repartition => Some(50 << 20),
             _ => None,
         }
     }

@@ -4,6 +4,9 @@
 //! often would fill that much in each partition, and a new coordinator would have to read it all. Nobody needs the history of
 //! these logs, so the cleaner closes their active segment as soon as that makes a round due. The closed segments thus have to be
 //! outweighed first, and a large state is not rewritten more often than `min.cleanable.dirty.ratio` allows.
+//!
+//! The same goes for the records between two steps. They are deleted once they are processed, but only a closed segment leaves
+//! the disk.
 
 use super::error::AppendError;
 use super::handle::PartitionHandle;

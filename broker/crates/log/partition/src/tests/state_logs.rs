@@ -11,9 +11,13 @@ const PRODUCER: ProducerId = ProducerId::new(5);
 
 /// Returns a bench whose cleaner runs with its default options, and the log of a compacted topic.
 async fn start(name: &str, segment_bytes: &str) -> (Bench, PartitionHandle) {
+    start_with(name, &[("cleanup.policy", "compact"), ("segment.bytes", segment_bytes), UNSYNCED]).await
+}
+
+async fn start_with(name: &str, config: &[(&str, &str)]) -> (Bench, PartitionHandle) {
     let mut bench = Bench::on_tokio_clock(&[]).await;
     bench.topic = TopicId::new(uuid::Uuid::from_u128(8));
-    bench.create(bench.topic, name, 1, &[("cleanup.policy", "compact"), ("segment.bytes", segment_bytes), UNSYNCED]);
+    bench.create(bench.topic, name, 1, config);
     bench.follow().await;
 
     let backoff = Duration::from_secs(15);
@@ -63,6 +67,22 @@ async fn the_offsets_of_a_day_of_transactions_take_a_few_megabytes_at_any_moment
     // The closed segments have the last offsets and their marker, and nothing of the transactions before.
     let closed_bytes = offsets.log_size() - offsets.reader().active_size();
     assert!((12_000..13_000).contains(&closed_bytes), "{closed_bytes}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_records_between_two_steps_leave_the_disk_soon_after_they_are_processed() {
+    let config = [("retention.ms", "-1"), ("segment.bytes", "52428800"), UNSYNCED];
+    let (bench, partition) = start_with("__repartition.t.count", &config).await;
+    for number in 0..8 {
+        commit(&partition, number, 50_000).await;
+    }
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    assert!(partition.log_size() > 4 * MIB, "records that are not processed stay");
+
+    bench.delete_records(partition.log_end().get()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    let bytes = bytes_on_disk(&bench, &partition);
+    assert!(bytes < MIB, "{bytes}");
 }
 
 #[tokio::test(start_paused = true)]
