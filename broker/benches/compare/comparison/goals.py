@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from .workloads.day import LOGS, MIN_CYCLES
 from .workloads.nexmark import QUERIES
 from .workloads.steady import CELLS, NODES, Cell
 from .workloads.streams import STREAMS
@@ -91,6 +92,9 @@ GOALS = [
     *(Goal(f"iceberg-day-{table}", "query", "", 2, is_absolute=True) for table in ("orders", "accounts")),
     Goal("idle", "idle_cores", "", 0.02, is_absolute=True),
     Goal("idle-connectors", "idle_cores", "", 0.02, is_absolute=True),
+    Goal("idle-queries", "idle_cores", "", 0.05, is_absolute=True),
+    Goal("steady-day-offsets", "day_mb", "", 50, is_absolute=True),
+    *(Goal(f"steady-day-{log}", "cycles", "", MIN_CYCLES, is_absolute=True, is_minimum=True) for log in LOGS),
     *(Goal(f"segments-{stop}", "fetched_s", "", 1, is_absolute=True) for stop in ("clean", "killed")),
     Goal("segments-check", "idle_cores", "", 0.02, is_absolute=True),
     Goal("large-stop", "wall_s", "", 10, is_absolute=True),

@@ -50,6 +50,11 @@ METRICS = {
     "log_bytes": Metric("logs", "B/record", False, 1.05),
     "overloaded_s": Metric("overloaded, behind", "s", False, 1.35),
     "unfinished": Metric("without a result", "%", False, 1.35),
+    "disk_mb": Metric("on disk, final", "MB", False, 2),
+    "peak_disk_mb": Metric("on disk, peak", "MB", False, 1.35),
+    "day_mb": Metric("bound for a day", "MB", False, 1.35),
+    "cycles": Metric("reached its bound", "times", True, 2),
+    "growth_mb": Metric("memory growth", "MB", False, 2),
     "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 

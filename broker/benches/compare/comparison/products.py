@@ -117,8 +117,11 @@ class Millrace(Broker):
 
     def submit(self, topic_file: str) -> None:
         """Applies a topic file."""
-        file = str(self.write_topic_file(topic_file))
-        command = [str(self.binary), "apply", "--allow-removal", file, "--broker", self.address(1000)]
+        self.submit_files(self.write_topic_file(topic_file))
+
+    def submit_files(self, path: Path) -> None:
+        """Applies a file, or all files of a directory."""
+        command = [str(self.binary), "apply", "--allow-removal", str(path), "--broker", self.address(1000)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
         if done.returncode != 0:
             raise Failure(f"millrace apply: {done.stderr.strip()[-300:]}")

@@ -11,8 +11,10 @@ from ..run import Run
 from . import (
     capacity,
     connectors,
+    day,
     growth,
     iceberg,
+    idle_queries,
     latency,
     nexmark,
     pipelines,
@@ -31,6 +33,7 @@ ON_WARM_BROKERS = ["produce", "consume", "fanout", "latency", "latency-load", "p
 ANY_BROKER = ["startup", "restart", *ON_WARM_BROKERS]
 MILLRACE_ONLY = ["headers", "view", "replication", "large-start", "first-start", "growth"]
 MILLRACE_ONLY += ["idle", "idle-connectors", "large-stop", "segments", "sql", "states", *states.NAMES]
+MILLRACE_ONLY += ["idle-queries", "steady-day"]
 ON_DISK = [*sustained.VARIANTS, "synced"]
 PIPELINES = list(pipelines.PIPELINES)
 NEXMARK = ["nexmark", *nexmark.QUERIES]
@@ -40,7 +43,7 @@ ON_CLUSTERS = ["replication", "sustained-cluster", "steady"]
 FURTHER = [*ON_DISK, "sustained-cluster", *PIPELINES, "steady", *MILLRACE_ONLY, *NEXMARK, *ICEBERG]
 GOALS = ["produce", "headers", "latency", "view", "latency-load", "replication", "large-start", "first-start"]
 GOALS += [*ON_DISK, "sustained-cluster", *PIPELINES, "nexmark", "sql", "idle", "idle-connectors", "large-stop"]
-GOALS += ["segments", "steady", *ICEBERG]
+GOALS += ["segments", "steady", "idle-queries", "steady-day", *ICEBERG]
 
 
 def run_all(run: Run, singles: list[Broker], clusters: list[Broker], kafka_cluster: bool) -> None:
@@ -57,9 +60,12 @@ def run_all(run: Run, singles: list[Broker], clusters: list[Broker], kafka_clust
         if run.wanted(name):
             for _ in run.rounds(name):
                 run.each(millraces, name, partial(step, run))
-    if run.wanted("idle-connectors"):
-        for _ in run.rounds("idle-connectors"):
-            run.each(millraces, "idle-connectors", partial(connectors.idle, run))
+    for name, step in [("idle-connectors", connectors.idle), ("idle-queries", idle_queries.measure)]:
+        if run.wanted(name):
+            for _ in run.rounds(name):
+                run.each(millraces, name, partial(step, run))
+    if run.wanted("steady-day"):
+        run.each(millraces, "steady-day", partial(day.measure, run))
     if run.wanted(*PIPELINES):
         pipelines.measure(run, singles)
     if run.wanted("steady"):
