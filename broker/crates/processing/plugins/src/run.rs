@@ -267,7 +267,7 @@ impl<'a> AttachmentRun<'a> {
     /// Returns false if the run has stopped, or if it stops now because its calls have taken this long.
     fn continues(&mut self, until_ns: u64) -> bool {
         if self.stop.is_none() && self.batch.cancel.is_cancelled() {
-            self.stop = Some(Stop::Unavailable(Fault::Cancelled.to_string()));
+            self.stop = Some(Stop::Unavailable(Message::of(&Fault::Cancelled)));
         }
         if self.stop.is_none() && self.state.defers_when_slow && self.guest_ns >= until_ns && self.can_defer() {
             self.defer();
