@@ -23,7 +23,7 @@ use crate::record_error::RecordError;
 use crate::runtime::machine::{CoordinatorError, KeyValue, Machine, MachineStep, Now, Tick, Token};
 use millrace_config::kafka_keys::TxnOptions;
 use millrace_metadata::is_plugin_transaction;
-use millrace_model::{LeaderEpoch, Offset, ProducerId};
+use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
