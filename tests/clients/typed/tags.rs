@@ -44,8 +44,9 @@ fn a_renamed_field_keeps_its_tag_also_behind_a_repartition_and_in_a_copy() {
 #[test]
 fn a_path_with_the_present_name_of_a_field_keeps_or_removes_it_in_earlier_records() {
     let Some(broker) = start() else { return };
-    let schema =
-        |name: &str| format!("message E {{ ?string id = 1; ?P {name} = 2; }} message P {{ ?string pin = 1; }}");
+    let schema = |name: &str| {
+        format!("message E {{ ?string id = 1; ?P {name} = 2; }} message P {{ ?string pin = 1; ?string owner = 2; }}")
+    };
     let earlier = proto(&broker, "events-value", &schema("owner"));
     proto(&broker, "events-value", &schema("first_owner"));
     let view = |config: &str| {
@@ -54,10 +55,12 @@ fn a_path_with_the_present_name_of_a_field_keeps_or_removes_it_in_earlier_record
     };
     let kept = view("keep = ['first_owner']");
     let removed = view("remove = ['first_owner.pin']");
-    apply(&broker, &[("events", TYPED), ("kept", &kept), ("removed", &removed)]);
+    let mixed = view("keep = ['first_owner.pin', 'first_owner.owner']");
+    apply(&broker, &[("events", TYPED), ("kept", &kept), ("removed", &removed), ("mixed", &mixed)]);
     store(&broker, "events", &[record(&[earlier, field(1, b"7"), field(2, &field(1, b"secret"))].concat())]);
-    assert_eq!(values(&broker, "kept", 1), [r#"{"first_owner":{"pin":"secret"}}"#]);
-    assert_eq!(values(&broker, "removed", 1), [r#"{"id":"7","first_owner":{}}"#]);
+    assert_eq!(values(&broker, "kept", 1), [r#"{"first_owner":{"pin":"secret","owner":null}}"#]);
+    assert_eq!(values(&broker, "mixed", 1), [r#"{"first_owner":{"pin":"secret","owner":null}}"#]);
+    assert_eq!(values(&broker, "removed", 1), [r#"{"id":"7","first_owner":{"owner":null}}"#]);
 }
 
 #[test]

@@ -72,8 +72,8 @@ class Chain:
     def __init__(self, subject, messages, is_removable):
         self.subject, self.dice, self.messages, self.is_removable = subject, subject.dice, messages, is_removable
         self.plugins, self.must_fit, self.is_reshaped = [], True, False
-        # The values that an allow-list keeps by a later name, each with the position of that plugin and its own name.
-        self.kept_as_later = []
+        # By its id, the name that the configs have for a field with several ones.
+        self.chosen_names = {}
 
     def add(self, stage, must_fit, choices=None):
         """Appends a plugin. With `must_fit`, its results must fit the schemas of the records."""
@@ -134,15 +134,23 @@ class Chain:
             found = [member for value in found for holder in objects(value) if (member := named(holder, name))]
         return found
 
+    def steps(self, path):
+        """Returns the values on a path whose fields have several names, each with the name in the path."""
+        steps = [(value, name) for at, name in enumerate(path) for value in self.reached(path[: at + 1])]
+        return [(value, name) for value, name in steps if value.field and self.subject.names(value.field.id) > {name}]
+
     def renamed_on(self, path):
         """Returns the values on a path that it finds by a later name, each with that name."""
-        steps = [(value, name) for at, name in enumerate(path) for value in self.reached(path[: at + 1])]
-        return [(value, name) for value, name in steps if name != value.field.name and name in value.later_names]
+        return [(it, name) for it, name in self.steps(path) if name != it.field.name and name in it.later_names]
 
-    def mixes_versions(self, path):
-        """Returns true if a path has the later name of a field whose earlier one is in a config. No version has both."""
-        words = re.findall(r"\w+", str([plugin.config for plugin in self.plugins]))
-        return any(value.field.name in words for value, _ in self.renamed_on(path))
+    def other_names(self, path):
+        """Returns the other names that configs have for the fields on a path. A field reaches all plugins under one."""
+        steps = self.steps(path)
+        return {self.chosen_names.get(value.field.id, name) for value, name in steps} - {name for _, name in steps}
+
+    def choose_names(self, path):
+        for value, name in self.steps(path):
+            self.chosen_names.setdefault(value.field.id, name)
 
     def show_as(self, field, name):
         """A result in JSON has a field of an earlier version under the name by which the config has found it."""
@@ -157,9 +165,10 @@ class Chain:
         places = [(path, values) for path, values in self.places().items() if len(path) <= depth]
         for path, own_values in self.dice.sample(places, len(places)):
             values = self.reached(path)
-            if len(values) > len(own_values) and (not by_later_names or self.mixes_versions(path)):
+            if (len(values) > len(own_values) and not by_later_names) or self.other_names(path):
                 continue
             if all(self.is_usable(it) and accepts(it) for it in values) and (not in_all or self.is_in_all(path)):
+                self.choose_names(path)
                 return path, values
         return None, []
 
@@ -206,10 +215,6 @@ class Chain:
 
         for message in self.messages:
             visit(message.value, False)
-        # The manual does not promise the later name if a config of the stage also has the earlier one.
-        for at, own_name, value in self.kept_as_later:
-            configs = [plugin.config for plugin in self.plugins if plugin.stage == self.plugins[at].stage]
-            value.is_unchecked |= own_name in re.findall(r"\w+", str(configs))
 
     def by_tags(self):
         any_tags = self.dice.choice([[PII], [PII, SECRET]])
@@ -276,15 +281,32 @@ class Chain:
         for value in (it for holder in self.holders((*parent, "")) for it in holder.children()):
             if value.is_unseen and not self.subject.names(value.field.id) & names:
                 hide(value, "an allow-list", is_removed=True)
-        for path, values in below.items():
-            if path != certain and all(map(self.can_remove, values)) and self.dice.random() < 0.4:
+        chosen = [
+            path
+            for path, values in below.items()
+            if path == certain or not all(map(self.can_remove, values)) or self.dice.random() >= 0.4
+        ]
+        fields = {path: {value.field.id for value in self.reached(path) if value.field} for path in chosen}
+        # The later name of a field is enough for the earlier versions, too.
+        chosen = [path for path in chosen if not self.has_later_form(path, chosen) or self.dice.random() < 0.3]
+        for path in chosen:
+            values, others = below[path], self.other_names(path)
+            # A list with two names of a field must keep the same under both.
+            if others or any(fields[path] & fields[other] for other in chosen if other != path):
+                kept += [".".join((*parent, name)) for name in [path[-1], *sorted(others)]]
                 continue
+            self.choose_names(path)
             is_object = all(it.type.kind == "record" and not it.hidden and members(it) for it in values)
             if len(path) < depth and is_object and self.dice.random() < 0.6:
                 kept += self.keep_below(path, places, depth)
             else:
                 kept.append(".".join(path))
-        return kept
+        return list(dict.fromkeys(kept))
+
+    def has_later_form(self, path, paths):
+        """Returns true if another one of the paths leads to all values of a path."""
+        values = set(map(id, self.reached(path)))
+        return any(values < set(map(id, self.reached(other))) for other in paths)
 
     def keep_only(self, value, paths):
         """Hides the fields of a value to which none of the paths leads."""
@@ -292,8 +314,7 @@ class Chain:
             for own_name, member in members(holder).items():
                 leading = [path for path in paths if path[0] == own_name]
                 if not leading and (leading := [path for path in paths if named(holder, path[0]) is member]):
-                    self.kept_as_later.append((len(self.plugins), own_name, member))
-                    self.show_as(member.field, leading[0][0])
+                    self.show_as(member.field, max((path[0] for path in leading), key=member.later_names.index))
                 if not leading:
                     hide(member, "an allow-list", is_removed=True)
                 elif all(len(path) > 1 for path in leading):

@@ -9,6 +9,7 @@ pub(crate) mod cursor;
 pub(crate) mod identity;
 mod lineage;
 pub(crate) mod marks;
+mod mentions;
 pub(crate) mod pattern;
 pub(crate) mod present;
 #[cfg(test)]
@@ -35,7 +36,7 @@ pub struct Selection<'a> {
     pub tags: &'a [String],
     /// The paths of further fields.
     pub paths: &'a [Vec<String>],
-    /// The configs of the plugins. A field that they name is resolved by the rules of its format.
+    /// The configs of the plugins, one after the other. A field that they name is resolved by the rules of its format.
     pub configs: &'a str,
     /// Those of the plugins that do not declare what they do to fields.
     pub opaque_configs: &'a str,

@@ -394,3 +394,88 @@ fn a_hidden_field_whose_present_name_another_one_had_is_a_conflict_unless_both_a
     assert!(conflict(&["email"]).unwrap().ends_with("hide contact as well"));
     assert_eq!([conflict(&["email", "contact"]), conflict(&["contact"])], [None, None]);
 }
+
+/// Versions in which `name` at the top becomes `full_name`, and `city` of the address becomes `town`.
+fn people() -> Vec<Arc<Registered>> {
+    let text = |name: &str, city: &str| {
+        format!(
+            "message P {{ ?string {name} = 1; ?A address = 2; }} message A {{ ?string name = 1; ?string {city} = 2; }}"
+        )
+    };
+    proto(&[&text("name", "city"), &text("full_name", "town")])
+}
+
+const PERSON: &str = r#"{"name":"n","address":{"name":"a","city":"c"}}"#;
+
+fn person_seen_by(configs: &str, opaque_configs: &str, hidden: &[&str]) -> Seen {
+    let paths = Vec::from_iter(hidden.iter().map(|path| path.split('.').map(str::to_owned).collect()));
+    seen_by(&people(), PERSON, Selection { paths: &paths, configs, opaque_configs, ..Selection::default() })
+}
+
+#[test]
+fn a_field_gets_its_later_name_whatever_else_has_the_earlier_one() {
+    let cases: [(&str, &[&str]); 9] = [
+        (r#"{"keep":["full_name","address.name"]}"#, &[]),
+        (r#"{"keep":["full_name","address_name"]}"#, &[]),
+        (r#"{"where":"full_name == 'name'"}"#, &[]),
+        (r#"{"where":"1 == 1 &&\nfull_name == 'n'"}"#, &[]),
+        (r#"{"name":"x","field":"full_name"}"#, &[]),
+        (r#"{"fields":{"name":"full_name"}}"#, &[]),
+        (r#"{"fields":["address.name"]}{"keep":["full_name"]}"#, &["address.name"]),
+        (r#"{"fields":["name","full_name"]}{"keep":["full_name"]}"#, &["name", "full_name"]),
+        (r#"{"fields":["customer.name"]}{"keep":["full_name"]}"#, &["customer.name"]),
+    ];
+    for (configs, hidden) in cases {
+        let seen = person_seen_by(configs, "", hidden);
+        assert_eq!(seen.json(), r#"{"full_name":"n","address":{"name":"a","city":"c"}}"#, "{configs}");
+        assert_eq!(seen.fields.conflict(), None, "{configs}");
+    }
+}
+
+#[test]
+fn a_field_keeps_its_name_for_a_config_that_lists_both_or_has_the_later_one_only_for_something_else() {
+    for configs in [
+        r#"{"keep":["name","full_name"]}"#,
+        r#"{"include":"address.town, address.city"}"#,
+        r#"{"keep":["name","address.full_name"]}"#,
+        r#"{"town":true,"keep":["address.city"]}"#,
+    ] {
+        assert_eq!(person_seen_by(configs, "", &[]).json(), PERSON, "{configs}");
+    }
+}
+
+#[test]
+fn a_field_that_was_renamed_twice_gets_the_name_that_its_path_has() {
+    let text = |name: &str| format!("message P {{ ?string {name} = 1; ?A a = 2; }} message A {{ ?string b = 1; }}");
+    let versions = proto(&[&text("first"), &text("b"), &text("last")]);
+    let selection = Selection { configs: r#"{"keep":["a.b","last"]}"#, ..Selection::default() };
+    assert_eq!(seen_by(&versions, r#"{"first":"x"}"#, selection).json(), r#"{"last":"x","a":null}"#);
+}
+
+#[test]
+fn a_later_name_that_would_uncover_a_hidden_field_is_a_conflict() {
+    let conflict = |configs: &str, opaque: &str, hidden: &[&str]| {
+        person_seen_by(configs, opaque, hidden).fields.conflict().unwrap_or_default().to_owned()
+    };
+    let by_path = conflict(r#"{"fields":["address.city"]}{"keep":["address.town"]}"#, "", &["address.city"]);
+    assert!(by_path.ends_with("hide address.town as well"), "{by_path}");
+    let after_move = conflict(r#"{"field":"address.town"}{"fields":["city"]}"#, "", &["city"]);
+    assert!(after_move.ends_with("hide town as well"), "{after_move}");
+    let opaque = r#"{"blank":"name"}"#;
+    let undeclared = conflict(&format!(r#"{opaque}{{"keep":["full_name"]}}"#), opaque, &[]);
+    assert!(undeclared.ends_with("give that plugin the name full_name as well"), "{undeclared}");
+}
+
+#[test]
+fn an_added_field_has_its_default_although_another_one_with_its_name_is_hidden() {
+    let address = record("A", &[("name", "")]);
+    let first = record("P", &[("address", &address)]);
+    let second = record("P", &[("address", &address), ("name", r#","default":"none""#)]);
+    let selection = Selection {
+        paths: &[vec!["address".to_owned(), "name".to_owned()]],
+        configs: r#"{"fields":["address.name"]}{"where":"name == 'none'"}"#,
+        ..Selection::default()
+    };
+    let seen = seen_by(&subject(Format::Avro, &[&first, &second]), r#"{"address":{"name":"a"}}"#, selection);
+    assert_eq!(seen.json(), r#"{"address":{"name":"a"},"name":"none"}"#);
+}
