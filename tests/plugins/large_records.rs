@@ -2,12 +2,15 @@
 
 use crate::guests::{guest, plugin};
 use crate::host::{options, setting, start};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_plugin_host::{
     Answer, Attachment, CancelToken, Interruption, KeyedStore, Records, Runtime, RuntimeOptions, Stores,
 };
 use millrace_plugin_types::{AttachmentOptions, Fault, Limits};
 use serde_json::{Value, json};
+use std::io::Write as _;
 use std::time::Duration;
 
 /// The bytes of a value that just fits into a topic with the default limit.
@@ -27,10 +30,14 @@ fn attach(runtime: &Runtime, component: &[u8], config: &Value) -> Attachment {
 
 /// Calls a plugin with a record for each value. All have this key.
 fn call(attachment: &Attachment, stores: &Stores, key: &str, values: &[&str]) -> Result<Answer, Fault> {
+    call_with_bytes(attachment, stores, key, &Vec::from_iter(values.iter().map(|value| value.as_bytes())))
+}
+
+fn call_with_bytes(attachment: &Attachment, stores: &Stores, key: &str, values: &[&[u8]]) -> Result<Answer, Fault> {
     let mut section = Vec::new();
     for (offset_delta, value) in (0..).zip(values) {
         let key = Some(key.as_bytes());
-        let value = Some(value.as_bytes());
+        let value = Some(*value);
         let parts = RecordParts { offset_delta, timestamp_delta: 0, key, value, headers: HeaderSource::None };
         encode::record(&mut section, &parts).unwrap();
     }
@@ -72,6 +79,30 @@ fn grok_parses_the_longest_line_with_default_limits() {
         let line = format!(r#"10.0.0.1 - bob [10/Oct/2026:13:55:36 -0700] "GET /a?{query} HTTP/1.1" 200 1 "-" "curl""#);
         assert_accepts(&attachment, &Stores::default(), "k", &line);
     }
+}
+
+#[test]
+fn a_strongly_compressed_value_gets_the_limits_of_its_text() {
+    let query = "x".repeat(LARGE / 4);
+    let line = format!(r#"10.0.0.1 - bob [10/Oct/2026:13:55:36 -0700] "GET /a?{query} HTTP/1.1" 200 1 "-" "curl""#);
+    let grok = json!({"decode": "gzip", "format": "grok", "patterns": ["%{COMBINEDAPACHELOG}"]});
+    let xml = json!({"decode": "gzip", "format": "xml"});
+    for (config, text) in [(grok, line), (xml, format!("<a>{}</a>", "<b/>".repeat(LARGE / 4)))] {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(text.as_bytes()).unwrap();
+        let value = encoder.finish().unwrap();
+        let attachment = attach(&runtime(), &plugin("parse"), &config);
+        let answer = call_with_bytes(&attachment, &Stores::default(), "k", &[&value]);
+        assert_eq!(answer.map(|answer| answer.rejected().to_vec()), Ok(Vec::new()), "{config}");
+    }
+}
+
+#[test]
+fn a_loop_on_a_record_with_gzip_ends_at_the_limit_for_its_unpacked_size() {
+    let attachment = attach(&runtime(), &guest("dynamic"), &json!({}));
+    let fault = call(&attachment, &Stores::default(), "k", &["loop H4sI"]).unwrap_err();
+    // The record has 17 bytes, each of which can stand for about a KiB.
+    assert_eq!(fault, Fault::Time(Duration::from_millis(20 + 170)));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::answer::Answer;
 use crate::budget::{Reclaim, Share};
-use crate::call_limits::CallLimits;
+use crate::call_limits::{CallLimits, unpacked_size};
 use crate::caller::identity::CallerIdentity;
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
@@ -258,7 +258,7 @@ impl Attachment {
             Stores { origins, ..stores.clone() }
         });
         let stores = with_origins.as_ref().unwrap_or(stores);
-        let call = CallOptions { stores, limits, cancel, mode: RunMode::GuestThread };
+        let mut call = CallOptions { stores, limits, cancel, mode: RunMode::GuestThread };
         loop {
             let mut checked_out = self.check_out(caller, wants_new, &mut waiter)?;
             let may_repeat = is_single && !has_timed_out;
@@ -272,10 +272,20 @@ impl Attachment {
             };
             let needed = checked_out.instance.needed_memory();
             // The entries that the call has read may have raised its limits.
-            let limits = checked_out.instance.limits().unwrap_or(limits);
+            let limits = checked_out.instance.limits().unwrap_or(call.limits);
             waiter.memory_limit = limits.memory();
             // An instance is never used again after a fault. It is dropped before any wait, which frees its memory.
             drop(checked_out);
+            // Only a fault is worth the search for gzip.
+            if is_single
+                && matches!(fault, Fault::Time(_) | Fault::Memory(_))
+                && let Some(bytes) = unpacked_size(records.record(range.start))
+                && let Some(raised) = limits.raised_for(bytes)
+            {
+                call.limits = raised;
+                waiter.memory_limit = raised.memory();
+                continue;
+            }
             match fault {
                 Fault::HostMemory(_) if waiter.wait_for_memory(needed, || false) => {}
                 // What earlier records have left in the memory is not the fault of this one.

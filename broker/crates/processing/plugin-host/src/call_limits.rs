@@ -4,16 +4,35 @@
 //! table, if that is larger. Several records get no more than the configured limits: if they need more, each gets a call of
 //! its own. Entries are not added up. So neither a large batch nor a loop that reads prolongs a call.
 //!
-//! The limits depend only on sizes, so they are the same on every machine and in a simulation.
+//! A record that [may contain gzip](unpacked_size) and has exceeded its limits gets another call, with those of its
+//! unpacked size.
+//!
+//! The limits depend only on the bytes of the input, so they are the same on every machine and in a simulation.
 
 use millrace_plugin_types::Limits;
 use std::time::Duration;
 
-/// The CPU time for each whole KiB of input. On a core of 2 GHz, a grok pattern takes up to 2 ms for a KiB, and plugins
-/// that read JSON mostly less than 0.3 ms.
+/// The CPU time for each whole KiB of input. On a core of 2 GHz, a grok pattern takes up to 2 ms for a KiB, the
+/// encryption of each digit of an array 4 ms, and plugins that read JSON mostly less than 0.3 ms.
 const TIME_PER_KIB: Duration = Duration::from_millis(10);
 /// The memory for each byte of input. A tree of JSON takes up to 80 times the size of its text.
 const MEMORY_PER_BYTE: u64 = 160;
+
+/// The beginning of a gzip stream, as bytes and in Base64.
+const GZIP_STARTS: [&[u8]; 2] = [b"\x1f\x8b\x08", b"H4sI"];
+/// The highest ratio that gzip can reach.
+const MAX_GZIP_RATIO: usize = 1032;
+
+/// Returns the size that a record counts with if a plugin may unpack gzip in it.
+///
+/// The host cannot know which field that is, so this is an upper bound. It ends where `parse` refuses a record by
+/// default, at eight times its size plus 1 MiB. A producer gains nothing by a false start, since it can also compress a
+/// large record with its batch.
+pub(crate) fn unpacked_size(record: &[u8]) -> Option<usize> {
+    let has_gzip = GZIP_STARTS.iter().any(|start| record.windows(start.len()).any(|bytes| bytes == *start));
+    let accepted = record.len().saturating_mul(8).saturating_add(1 << 20);
+    has_gzip.then(|| record.len().saturating_mul(MAX_GZIP_RATIO).min(accepted))
+}
 
 /// The limits of the current call of an instance.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +102,14 @@ mod tests {
         assert_eq!(limits.memory(), 160 << 20);
         assert!(!limits.is_memory_capped());
         assert!(limits.raised_for(1 << 20).is_none());
+    }
+
+    #[test]
+    fn only_a_record_with_gzip_has_an_unpacked_size() {
+        assert_eq!(unpacked_size(br#"{"data":"aGVsbG8="}"#), None);
+        assert_eq!(unpacked_size(b"k\x1f\x8b\x08\0"), Some(5 * 1032));
+        let long = format!("H4sI{}", "A".repeat(9996));
+        assert_eq!(unpacked_size(long.as_bytes()), Some(80_000 + (1 << 20)));
     }
 
     #[test]
