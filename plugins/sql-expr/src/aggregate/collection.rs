@@ -9,8 +9,9 @@
 use crate::{Error, Value, codec};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of bytes of the values and the places of one call in one group.
-const MAX_BYTES: usize = 256 << 10;
+/// Maximum number of bytes of the values and the places of one call in one group. An entry of a state has 8 MiB, of
+/// which this leaves some for the key of the group and for its other calls.
+const MAX_BYTES: usize = 8000 << 10;
 
 /// What is computed from the values of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +109,7 @@ impl Collection {
             keep(Entry { count: before + change.count, ..change });
         }
         own.for_each(keep);
-        if size > MAX_BYTES {
+        if size.max(merged.len()) > MAX_BYTES {
             return Err(self.too_large());
         }
         self.entries = merged;

@@ -79,10 +79,10 @@ fn collected_values_keep_their_order_and_a_group_that_is_too_large_stays_as_it_w
     assert_eq!(of(Collected::Array), Value::array([10, 20, 20, 30].map(Value::Integer).into()));
     assert_eq!([of(Collected::Mode), of(Collected::Discrete(0.8_f64.to_bits()))], [20, 30].map(Value::Integer));
 
-    let large = Value::row(vec![Value::bytes(&[]), Value::bytes(&[0; 100 << 10])]);
+    let large = Value::row(vec![Value::bytes(&[]), Value::bytes(&vec![0; 3 << 20])]);
     let mut accumulator = Collect(Collected::Array).start();
     (0..2).for_each(|_| accumulator.add(&large).unwrap());
     let before = accumulator.clone();
-    assert!(accumulator.add(&large).unwrap_err().to_string().contains("at most 256 KiB"));
+    assert!(accumulator.add(&large).unwrap_err().to_string().contains("at most 8000 KiB"));
     assert_eq!(accumulator, before);
 }
