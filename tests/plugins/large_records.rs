@@ -113,6 +113,28 @@ fn the_longest_array_is_split_with_default_limits() {
     }
 }
 
+/// Returns a step of a query that has a row for each element of the field `a`.
+fn unnesting(before: &Value, output: &Value) -> Value {
+    let array = json!({"Field": {"name": "a", "shape": {"Array": {"Plain": "Any"}}}});
+    json!({"step": {
+        "input": {"Record": [array]}, "before": before, "stateful": null, "after": [], "output": output,
+        "grace": 0, "any_order": true,
+    }})
+}
+
+#[test]
+fn each_element_of_the_longest_array_becomes_a_result_or_a_row_for_the_next_step() {
+    let unnest = json!({"Unnest": {"array": {"Column": 0}, "is_outer": false}});
+    let element = json!({"Column": [1, {"Json": {"Plain": "Any"}}]});
+    let results = json!({"Results": {"key": "Unchanged", "value": element, "order": [], "is_attached": true}});
+    let rows = json!({"Rows": {"port": 0, "key": [0], "splits": false}});
+    let only_element = json!([unnest, {"Project": [{"Column": 1}]}]);
+    for config in [unnesting(&json!([unnest]), &results), unnesting(&only_element, &rows)] {
+        let attachment = attach(&runtime(), &plugin("sql"), &config);
+        assert_accepts(&attachment, &Stores::default(), "k", &array_of("0", LARGE));
+    }
+}
+
 #[test]
 fn a_long_key_does_not_multiply_the_cost_of_each_masked_field() {
     let attachment = attach(&runtime(), &plugin("mask-fields"), &json!({"fields": ["a.b"]}));

@@ -47,7 +47,7 @@ impl<'a> MiniBatch<'a> {
             (*position, *room) = (out.len(), MOST_ROWS - 1);
         }
         let record = output::internal(self.port, Some(Some(self.key.clone())), (row, true), Inherited::Nothing);
-        out.push(Written { timestamp, ..record });
+        output::push(Written { timestamp, ..record }, out);
     }
 }
 

@@ -9,9 +9,14 @@ use millrace::{NewRecord, Record};
 use sql_expr::Value;
 use sql_expr::json::{self, Shape};
 use sql_expr::plan::Output;
+use std::collections::BTreeMap;
 
 /// No change is added to an internal record of this size.
 const ENOUGH: usize = 64 << 10;
+/// The number of records of an update whose keys are compared one by one. The keys of earlier ones are in a map.
+const RECENT: usize = 16;
+/// The number of results from which further ones give back the memory that they do not use.
+const MANY_RESULTS: usize = 4096;
 
 /// The names and values of headers.
 pub type HeaderList = Vec<(String, Option<Vec<u8>>)>;
@@ -122,13 +127,21 @@ impl Writer {
                 out.extend(records)
             }
             Self::Rows { port, key, splits, .. } if has_retractions => {
+                let mut earlier = BTreeMap::new();
+                let mut recent = start;
                 for RowChange { row, is_insertion } in &changes {
+                    if out.len() - recent > RECENT {
+                        earlier.insert(out[recent].key.clone(), recent);
+                        recent += 1;
+                    }
                     let key = key_of(key.as_deref(), row);
+                    let position = (recent..out.len()).rfind(|position| out[*position].key == key);
+                    let position = position.or_else(|| earlier.get(&key).copied());
                     let last =
-                        out[start..].iter_mut().rfind(|it| it.key == key).and_then(|it| it.value.as_mut()?.as_mut());
+                        position.map(|position| &mut out[position]).and_then(|last| last.value.as_mut()?.as_mut());
                     match last.filter(|value| !splits && value.len() < ENOUGH) {
                         Some(value) => rows::write_change(row, *is_insertion, value),
-                        None => out.push(internal(*port, key, (row, *is_insertion), headers)),
+                        None => push(internal(*port, key, (row, *is_insertion), headers), out),
                     }
                 }
             }
@@ -138,13 +151,24 @@ impl Writer {
             }
             _ => {
                 for change in &changes {
-                    out.push(self.insertion(&change.row, None, headers)?);
+                    push(self.insertion(&change.row, None, headers)?, out);
                 }
             }
         }
         out[start..].iter_mut().for_each(|written| written.timestamp = written.timestamp.or(timestamp));
         Ok(())
     }
+}
+
+/// Appends a result. With the room that each one reserves, the rows of a long array would exceed the memory of a call.
+#[inline]
+pub fn push(mut written: Written, out: &mut Vec<Written>) {
+    if out.len() >= MANY_RESULTS {
+        for bytes in [&mut written.key, &mut written.value].into_iter().flatten().flatten() {
+            *bytes = bytes.to_vec();
+        }
+    }
+    out.push(written);
 }
 
 /// Returns true if further steps of the query get what a step with this output writes.

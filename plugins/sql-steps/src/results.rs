@@ -20,11 +20,20 @@ pub struct ResultWriter {
     headers: Option<usize>,
     timestamp: Option<usize>,
     order: Vec<SortKey>,
+    columns: Vec<usize>,
 }
 
 impl ResultWriter {
     pub fn new(Results { key, value, headers, timestamp, order, .. }: Results) -> Self {
-        Self { key: PartWriter::new(key, true), value: PartWriter::new(value, false), headers, timestamp, order }
+        let columns = columns_of(&key).chain(columns_of(&value)).chain(headers).collect();
+        let key = PartWriter::new(key, true);
+        let value = PartWriter::new(value, false);
+        Self { key, value, headers, timestamp, order, columns }
+    }
+
+    /// Returns the columns that reach the key, the value or a header.
+    pub fn columns(&self) -> &[usize] {
+        &self.columns
     }
 
     fn key(&self, row: &[Value]) -> Outcome<Option<Option<Vec<u8>>>> {
@@ -74,21 +83,25 @@ impl ResultWriter {
             return Ok(inherited.if_changed());
         }
         let mut headers = inherited.list();
-        let mut set = |name: &str, value: Option<Vec<u8>>| {
-            headers.retain(|(other, _)| other != name);
-            headers.extend(value.map(|value| (name.to_owned(), Some(value))));
-        };
         if let Some(changes) = changes {
             let mut object = Vec::new();
             json::write(changes, &Shape::plain(&Type::Json), &mut object)?;
             let content = |raw: &[u8]| serde_json::from_slice(raw).map_or_else(|_| raw.to_vec(), String::into_bytes);
-            json::members(&object, &mut |name, raw| set(name, (raw != b"null").then(|| content(raw))))
-                .map_err(|error| format!("the column `_headers`: {error}"))?;
+            let mut named = HeaderList::new();
+            json::members(&object, &mut |name, raw| {
+                named.push((name.to_owned(), (raw != b"null").then(|| content(raw))))
+            })
+            .map_err(|error| format!("the column `_headers`: {error}"))?;
+            let mut names = BTreeSet::new();
+            names.extend(named.iter().map(|(name, _)| name));
+            headers.retain(|(name, _)| !names.contains(name));
+            headers.extend(named.into_iter().filter(|(_, value)| value.is_some()));
         }
         if !self.order.is_empty() {
             let mut order = Vec::new();
             rows::write_order(row, &self.order, &mut order);
-            set(ORDER_HEADER, Some(order));
+            headers.retain(|(name, _)| name != ORDER_HEADER);
+            headers.push((ORDER_HEADER.to_owned(), Some(order)));
         }
         Ok(Some(headers))
     }
@@ -207,16 +220,19 @@ impl PartWriter {
         copied: &mut Vec<[Range<usize>; 2]>,
         out: &mut Vec<u8>,
     ) -> Outcome {
-        let (earlier, mut conflict) = (copied.len(), None);
+        copied.sort_unstable_by(|[one, _], [other, _]| out[one.clone()].cmp(&out[other.clone()]));
+        let earlier = copied.len();
+        let mut conflict = None;
         json::members(object, &mut |name, raw| {
             let start = out.len();
             write_label(name, out);
             let label = start..out.len();
             if except.iter().any(|other| other == name) || self.labels.iter().any(|other| *other == out[start..]) {
                 out.truncate(start);
-            } else if let Some([_, value]) =
-                copied[..earlier].iter().find(|[other, _]| out[other.clone()] == out[start..])
+            } else if let Ok(at) =
+                copied[..earlier].binary_search_by(|[other, _]| out[other.clone()].cmp(&out[start..]))
             {
+                let [_, value] = &copied[at];
                 if out[value.clone()] != *raw {
                     conflict = Some(format!(
                         "`*` has two different fields {name:?}; select the columns by name, or use EXCEPT"

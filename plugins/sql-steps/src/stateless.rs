@@ -3,12 +3,13 @@
 use crate::input::{RowSource, is_of_caller};
 use crate::mini_batch::MiniBatch;
 use crate::operators::Operators;
-use crate::output::{Inherited, Writer, Written, has_later_steps};
+use crate::output::{self, Inherited, Writer, Written, has_later_steps};
 use crate::tombstones::Tombstones;
 use crate::{Outcome, nested, placeholders, split, versions};
 use json_scan::unavailable::{self, is_meant};
 use millrace::{Batch, Changes, NewRecord, Record};
 use sql_expr::plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
+use std::cell::LazyCell;
 
 /// What the plugin `sql` runs.
 pub struct StatelessStep {
@@ -77,12 +78,19 @@ impl StatelessStep {
             }
             (RowSource::Record(_), None) if record.value().is_none() => Ok(()),
             (RowSource::Record(scan), None) => scan.with_row(record, &mut |row| {
+                // After `UNNEST`, nothing that a row costs may depend on the size of the record or of the array.
+                let means_placeholders = LazyCell::new(|| {
+                    is_meant(record.value().unwrap_or_default(), &mut record.headers().map(|header| header.name))
+                });
                 operators.run(row, &mut |row, timestamp| {
                     let mut written = writer.insertion(row, timestamp, Inherited::All(record))?;
-                    if matches!(writer, Writer::Results(_)) && row.iter().any(placeholders::is_within) {
+                    if let Writer::Results(results) = writer
+                        && results.columns().iter().any(|column| placeholders::is_within(&row[*column]))
+                        && *means_placeholders
+                    {
                         mark_placeholder(record, &mut written);
                     }
-                    out.push(written);
+                    output::push(written, out);
                     Ok(())
                 })
             }),
@@ -146,13 +154,9 @@ impl StatelessStep {
 /// Lets later steps recognise a placeholder that a query has copied out of its change event.
 #[cold]
 fn mark_placeholder(record: &Record, written: &mut Written) {
-    let means =
-        |value: Option<&[u8]>, names: &mut dyn Iterator<Item = &str>| is_meant(value.unwrap_or_default(), names);
-    let (Some(value), true) = (&written.value, means(record.value(), &mut record.headers().map(|it| it.name))) else {
-        return;
-    };
+    let Some(value) = &written.value else { return };
     let mut headers = written.headers.clone().unwrap_or_else(|| Inherited::All(record).list());
-    if !means(value.as_deref(), &mut headers.iter().map(|(name, _)| name.as_str())) {
+    if !is_meant(value.as_deref().unwrap_or_default(), &mut headers.iter().map(|(name, _)| name.as_str())) {
         headers.push((unavailable::HEADER.to_owned(), Some(b"true".to_vec())));
         written.headers = Some(headers);
     }

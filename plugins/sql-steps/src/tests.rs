@@ -179,3 +179,22 @@ fn a_mini_batch_has_only_rows_of_one_key_and_period_that_cannot_fail() {
     assert_eq!(answers[5..7], [with("a", &[4]), with("a", &[5; 512])]);
     assert_eq!(answers[517..], [Change::Drop, with("a", &[5])]);
 }
+
+#[test]
+fn the_changes_of_one_key_stay_in_one_record_however_many_keys_an_update_has() {
+    let change = |key: i64, is_insertion: bool| RowChange {
+        row: vec![Value::Integer(key), Value::Boolean(is_insertion)],
+        is_insertion,
+    };
+    let retractions = (0..5000).map(|key| change(key, false));
+    let changes = retractions.chain((0..5000).map(|key| change(key, true))).collect();
+    let writer = Writer::Rows { port: 0, key: Some(vec![0]), splits: false, mini_batch: None };
+    let mut out = Vec::new();
+    writer.write(Delta { changes, ..Delta::default() }, Inherited::Nothing, &mut out).unwrap();
+    assert_eq!(out.len(), 5000);
+    for (key, written) in (0..).zip(out) {
+        let value = written.value.flatten();
+        let changes = rows::read_changes(rows::open(value.as_deref()).unwrap().1).unwrap();
+        assert_eq!(changes, [change(key, false), change(key, true)]);
+    }
+}
