@@ -182,6 +182,9 @@ impl OpenBatch {
 pub fn refusal(topic: &str, response: &ErrorResponse) -> (Message, Vec<RecordRejection>) {
     let reason = |message: &Option<String>| match message {
         Some(message) => message!("the topic {topic} refuses the record: {message}"),
+        None if response.code() == Some(ErrorCode::MessageTooLarge) => {
+            message!("the topic {topic} refuses the record with MESSAGE_TOO_LARGE; raise its max.message.bytes")
+        }
         None => {
             let code = Message::from(response.code().map_or("", ErrorCode::name));
             message!("the topic {topic} refuses the record with {code}")
