@@ -255,6 +255,7 @@ impl Site {
             // The scenarios repeat a run during which their own directory has changed.
             compiled_plugins: Some(std::env::current_exe().unwrap().with_file_name("migration-plugins")),
             few_logs: usize::MAX,
+            memory: 8 << 30,
             progress: StartProgress::default(),
             sandbox: None,
             warehouse: Some(Arc::clone(&self.warehouse) as Arc<dyn Store>),

@@ -559,6 +559,7 @@ impl Start {
             compiler: Compiler::InProcess,
             compiled_plugins: Some(compiled_plugins()),
             few_logs: 0,
+            memory: 8 << 30,
             progress: StartProgress::default(),
             sandbox: None,
             warehouse: setup.warehouse.clone().map(|store| store as Arc<dyn Store>),

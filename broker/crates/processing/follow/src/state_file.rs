@@ -65,7 +65,7 @@ pub struct StateFiles {
 }
 
 impl StateFiles {
-    /// Removes the files of an earlier process. The caller must run [`Self::divide_memory`].
+    /// Removes the files of an earlier process. `memory` is what this one may use. The caller must run [`Self::divide_memory`].
     pub fn open(
         disk: Arc<dyn Disk>,
         offload: Arc<dyn Offload>,
@@ -73,11 +73,12 @@ impl StateFiles {
         problems: Problems,
         dir: PathBuf,
         limits: StateLimits,
+        memory: u64,
     ) -> Arc<Self> {
         Arc::new(Self {
             directory: Arc::new(Directory::new(disk, random, problems, dir)),
             offload,
-            budget: Arc::new(Budget::new(limits.budget)),
+            budget: Arc::new(Budget::new(limits.budget_within(memory))),
             of_partition: limits.of_partition,
             stores: Mutex::default(),
             next_id: AtomicU64::new(0),

@@ -16,6 +16,7 @@ mod targets;
 
 pub use levels::{Level, LevelError, LogLevels, Logger, ROOT, logger_name};
 pub use lines::{LineLayer, WriteLine, error_line, log_panics};
+pub use machine::usable_memory;
 pub use recent::recent_lines;
 pub use targets::log_filter;
 

@@ -326,10 +326,7 @@ fn plugins_section(section: &Section<'_, '_>) -> PluginsTable {
     let memory = memory.map_or(DEFAULT_PLUGIN_MEMORY, |memory| memory.value);
     let threads = section.integer("threads", 1, 1024).map(|threads| threads.value);
     let size = |key| section.parsed(key, units::bytes).map(|size| size.value);
-    let state = StateLimits {
-        of_partition: size("state-memory"),
-        budget: size("state-budget").unwrap_or(StateLimits::DEFAULT.budget),
-    };
+    let state = StateLimits { of_partition: size("state-memory"), budget: size("state-budget") };
     let [clock, random] = ["clock", "random"].map(|key| section.flag(key).is_none_or(|flag| flag.value));
     PluginsTable { memory, state, threads, host_grants: HostGrants { clock, random } }
 }

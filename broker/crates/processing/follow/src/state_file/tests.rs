@@ -34,7 +34,7 @@ fn value(number: u32, length: usize) -> StoredValue {
 impl Node {
     fn new(budget: u64) -> Self {
         let disk = SimDisk::new(1);
-        let limits = StateLimits { of_partition: None, budget };
+        let limits = StateLimits { of_partition: None, budget: Some(budget) };
         let shared = Arc::new(disk.clone());
         let files = StateFiles::open(
             shared,
@@ -43,6 +43,7 @@ impl Node {
             Problems::default(),
             "/state".into(),
             limits,
+            u64::MAX,
         );
         Self { files, disk }
     }

@@ -44,6 +44,8 @@ pub struct Seams {
     pub compiled_plugins: Option<PathBuf>,
     /// A start opens up to this many logs before it serves, although it could defer them.
     pub few_logs: usize,
+    /// The bytes of memory that the process may use.
+    pub memory: u64,
     /// The reason why the start of the node waits, for `/health`.
     pub progress: StartProgress,
     /// The faults of the sandbox, if the node is part of one. Its clock is then moved on purpose, so it is never doubted.
@@ -71,6 +73,7 @@ impl Seams {
             compiler: Compiler::of_this_binary(),
             compiled_plugins: None,
             few_logs: FEW_LOGS,
+            memory: millrace_diagnostics::usable_memory(),
             progress: StartProgress::default(),
             sandbox: None,
             store: None,

@@ -110,10 +110,12 @@ impl Workers {
             member.cluster.problems().clone(),
             options.data_dir.join(PLUGINS_DIR).join("state"),
             options.plugins.state,
+            seams.memory,
         );
         tasks.push(keep_running("memory of states", Arc::clone(&state_files), StateFiles::divide_memory));
         let measured = Arc::clone(&state_files);
-        member.metrics.state_memory(options.plugins.state.budget, move || measured.memory());
+        let budget = options.plugins.state.budget_within(seams.memory);
+        member.metrics.state_memory(budget, move || measured.memory());
         let indexes = Arc::new(Indexes::new(Arc::clone(io), plugins.clone(), Arc::clone(&state_files)));
         let topic_access = Arc::new(TopicAccess::new(Arc::clone(io), Arc::<StateFiles>::clone(&state_files)));
         topics.fulfill(Arc::downgrade(&topic_access));

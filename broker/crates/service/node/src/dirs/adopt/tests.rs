@@ -190,6 +190,7 @@ fn start(disk: &SimDisk, commands: Vec<Command>) -> Result<Started, StartError> 
         dial: Arc::new(NoDial),
         guests: Arc::new(CallerThread),
         few_logs: usize::MAX,
+        memory: 8 << 30,
         interruption: Interruption::Fuel { per_millisecond: 1000 },
         compiler: Compiler::InProcess,
         compiled_plugins: None,
