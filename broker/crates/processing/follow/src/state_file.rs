@@ -41,7 +41,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use store::{Store, StoreHandle};
+use store::{SHRINK_STEP, Store, StoreHandle};
 
 /// The least time between two divisions.
 const DIVISION_INTERVAL: Duration = Duration::from_millis(200);
@@ -65,7 +65,8 @@ pub struct StateFiles {
 }
 
 impl StateFiles {
-    /// Removes the files of an earlier process. `memory` is what this one may use. The caller must run [`Self::divide_memory`].
+    /// Removes the files of an earlier process. `memory` is what this one may use. The caller must run
+    /// [`Self::divide_memory`].
     pub fn open(
         disk: Arc<dyn Disk>,
         offload: Arc<dyn Offload>,
@@ -126,9 +127,11 @@ impl StateFiles {
         let mut outcome = Ok(());
         let mut freed = 0;
         for (store, allotment) in too_large {
-            freed += store.account.held().saturating_sub(allotment);
-            // Each step is a job of its own, so that the owner can use the store in between.
-            loop {
+            let excess = store.account.held().saturating_sub(allotment);
+            freed += excess;
+            // Each step is a job of its own, so that the owner can use the store in between. If others have left memory
+            // meanwhile, the owner takes back what a step has freed, so the allotment may never be reached.
+            for _ in 0..=excess / SHRINK_STEP {
                 let store = Arc::clone(&store);
                 match self.offload.call(move || store.shrink_towards(allotment)).await {
                     Some(Ok(held)) if held > allotment => continue,

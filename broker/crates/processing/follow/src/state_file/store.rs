@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 /// The size above which the entries of a store without a limit on its memory are paged.
 const MAX_SEPARATE_BYTES: u64 = 16 << 20;
 /// Maximum number of bytes that a division writes while it holds the lock.
-const SHRINK_STEP: u64 = 4 << 20;
+pub(super) const SHRINK_STEP: u64 = 4 << 20;
 
 pub(super) struct Store {
     files: Arc<StateFiles>,

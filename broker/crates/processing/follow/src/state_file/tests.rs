@@ -6,6 +6,7 @@ use millrace_plugins::StoredValue;
 use millrace_shares::Tenants;
 use millrace_storage::io::sim::SimDisk;
 use std::ops::Range;
+use std::sync::OnceLock;
 
 const MIB: u64 = 1 << 20;
 
@@ -33,12 +34,16 @@ fn value(number: u32, length: usize) -> StoredValue {
 
 impl Node {
     fn new(budget: u64) -> Self {
+        Self::with_offload(budget, Arc::new(InPlace))
+    }
+
+    fn with_offload(budget: u64, offload: Arc<dyn Offload>) -> Self {
         let disk = SimDisk::new(1);
         let limits = StateLimits { of_partition: None, budget: Some(budget) };
         let shared = Arc::new(disk.clone());
         let files = StateFiles::open(
             shared,
-            Arc::new(InPlace),
+            offload,
             Arc::new(SystemRandom),
             Problems::default(),
             "/state".into(),
@@ -231,4 +236,37 @@ fn grow_and_shrink(mut seed: u64) -> Vec<(Vec<u64>, u64)> {
 fn many_stores_under_a_small_budget_behave_like_maps_and_a_seed_repeats_them() {
     assert!(grow_and_shrink(1) == grow_and_shrink(1));
     grow_and_shrink(2);
+}
+
+/// Reads all of a store before each job, as a busy owner does between the steps of a division.
+#[derive(derive_more::Debug, Default)]
+#[debug("BusyOwner")]
+struct BusyOwner {
+    store: OnceLock<KeyedStore>,
+    jobs: AtomicU64,
+}
+
+impl Offload for BusyOwner {
+    fn run(&self, job: Box<dyn FnOnce() + Send>) {
+        if let Some(store) = self.store.get() {
+            assert!(self.jobs.fetch_add(1, Ordering::Relaxed) < 10, "the division does not end");
+            assert_filled(store, 0..2500);
+        }
+        job();
+    }
+}
+
+#[test]
+fn a_division_ends_although_a_store_takes_back_the_memory_that_others_no_longer_need() {
+    let owner = Arc::new(BusyOwner::default());
+    let node = Node::with_offload(16 * MIB, Arc::<BusyOwner>::clone(&owner));
+    let large = node.store(&Tenant::NODE);
+    node.fill(&large, 0..2500);
+    // These wish for memory, and are empty by the time of the division.
+    let _emptied = [(); 3].map(|()| node.store(&Tenant::NODE));
+    node.stores()[1..].iter().for_each(|store| store.account.wish_for(16 * MIB));
+    owner.store.get_or_init(|| large);
+
+    node.divide();
+    assert!(owner.jobs.load(Ordering::Relaxed) >= 3, "the store has not been shrunk in several steps");
 }
