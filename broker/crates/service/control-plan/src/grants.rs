@@ -91,6 +91,9 @@ mod tests {
         let files = parse_all(&[SourceFile { file: "in.toml".to_owned(), text }]).unwrap();
         let imports: Vec<String> = imports.iter().map(|name| format!("{name}@0.2.0")).collect();
         unusable_grants(files.first().unwrap().plugins.first().unwrap(), "p", &imports)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl ParsedRequest {
         let mut catalog = Catalog { other_topics: std::mem::take(&mut self.other_topics), ..Catalog::default() };
         for (name, columns) in &mut self.sources {
             if let Some(text) = self.file.as_ref().and_then(|file| file.columns.get(name)) {
-                columns.declare(parse_columns(text).map_err(ControlError::Query)?);
+                columns.declare(parse_columns(text).map_err(Box::new).map_err(ControlError::Query)?);
             }
             if let Some(text) = self.request.columns.get(name) {
                 columns.declare(millrace_sql::parse_columns(text).map_err(|error| wrong(COLUMNS_PLACE, name, error))?);
@@ -101,7 +101,10 @@ impl ParsedRequest {
             catalog.sources.insert(name.clone(), columns.source.clone());
         }
         for function in self.file.iter().flat_map(|file| &file.functions) {
-            catalog.functions.insert(function.name.value.clone(), signature(function).map_err(ControlError::Query)?);
+            catalog.functions.insert(
+                function.name.value.clone(),
+                signature(function).map_err(Box::new).map_err(ControlError::Query)?,
+            );
         }
         Ok(catalog)
     }
@@ -176,10 +179,10 @@ fn describe_look_ups(plan: &mut Plan) {
 }
 
 fn wrong(place: &str, key: &str, SqlError { line, column, message }: SqlError) -> ControlError {
-    ControlError::Query(Problem {
+    ControlError::Query(Box::new(Problem {
         column,
         ..FileLocation { file: place.to_owned(), line, key: key.to_owned() }.problem(Message::own(message))
-    })
+    }))
 }
 
 /// Resolves the components of the functions of a file. The attachments of the result are in their order.

@@ -31,7 +31,7 @@ pub enum ControlError {
     TopicFiles(#[from] Problems),
     /// An ad hoc query is wrong.
     #[error("{0}")]
-    Query(Problem),
+    Query(Box<Problem>),
     /// The plugin that searches records refuses the parameter `where`.
     #[error("the condition is wrong: {0:.1000}")]
     Condition(String),
@@ -177,7 +177,7 @@ impl From<ControlError> for ErrorAnswer {
             ControlError::TopicFiles(problems) => with_problems(INVALID_FILES, problems.into_vec()),
             ControlError::NotInForce(problems) => with_problems(NOT_IN_FORCE, problems.into_vec()),
             ControlError::ConnectorsDoNotRun(problems) => with_problems(CONNECTORS_DO_NOT_RUN, problems.into_vec()),
-            ControlError::Query(problem) => with_problems("the query is invalid", vec![problem]),
+            ControlError::Query(problem) => with_problems("the query is invalid", vec![*problem]),
             ControlError::Cluster(ProposeError::NotController { controller }) => {
                 Self { controller: controller.map(millrace_model::NodeId::get), ..answer }
             }

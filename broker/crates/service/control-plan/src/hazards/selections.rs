@@ -66,7 +66,7 @@ mod tests {
             ("fields.whitelist=id,name", "field.include.list=id", 0),
             ("snapshot.mode=never", "", 0),
         ] {
-            assert_eq!(widened("connector c", &settings(old), &settings(new)).len(), hazards, "{old} to {new}");
+            assert_eq!(widened(&"connector c".into(), &settings(old), &settings(new)).len(), hazards, "{old} to {new}");
         }
     }
 }
