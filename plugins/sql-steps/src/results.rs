@@ -20,20 +20,16 @@ pub struct ResultWriter {
     headers: Option<usize>,
     timestamp: Option<usize>,
     order: Vec<SortKey>,
-    columns: Vec<usize>,
 }
 
 impl ResultWriter {
     pub fn new(Results { key, value, headers, timestamp, order, .. }: Results) -> Self {
-        let columns = columns_of(&key).chain(columns_of(&value)).chain(headers).collect();
-        let key = PartWriter::new(key, true);
-        let value = PartWriter::new(value, false);
-        Self { key, value, headers, timestamp, order, columns }
+        Self { key: PartWriter::new(key, true), value: PartWriter::new(value, false), headers, timestamp, order }
     }
 
     /// Returns the columns that reach the key, the value or a header.
-    pub fn columns(&self) -> &[usize] {
-        &self.columns
+    pub fn columns(&self) -> impl Iterator<Item = usize> {
+        self.key.columns().chain(self.value.columns()).chain(self.headers)
     }
 
     fn key(&self, row: &[Value]) -> Outcome<Option<Option<Vec<u8>>>> {

@@ -85,7 +85,7 @@ impl StatelessStep {
                 operators.run(row, &mut |row, timestamp| {
                     let mut written = writer.insertion(row, timestamp, Inherited::All(record))?;
                     if let Writer::Results(results) = writer
-                        && results.columns().iter().any(|column| placeholders::is_within(&row[*column]))
+                        && results.columns().any(|column| placeholders::is_within(&row[column]))
                         && *means_placeholders
                     {
                         mark_placeholder(record, &mut written);
