@@ -266,7 +266,7 @@ impl DataDir {
                 .and_then(|file| file.write_all_at(0, &mut [IoSlice::new(text.as_bytes())]))
                 .map_err(StorageError::io("write", meta))?;
         }
-        self.mark_owner(&path, id, fresh);
+        self.mark_owner(&path, id, fresh)?;
         Ok((path, OpenContext { fresh, ..self.context(topic, partition) }))
     }
 

@@ -66,13 +66,18 @@ impl DataDir {
     }
 
     /// Creates the file that is named after the topic, unless it exists. A log can be used without it, as on a full disk.
-    pub(super) fn mark_owner(&self, path: &Path, id: TopicId, is_new: bool) {
-        let path = path.join(format!("{PREFIX}{}", encode_uuid(id)));
+    pub(super) fn mark_owner(&self, dir: &Path, id: TopicId, is_new: bool) -> Result<(), StorageError> {
+        let path = dir.join(format!("{PREFIX}{}", encode_uuid(id)));
         if (is_new || self.disk.stat(&path).is_err())
             && let Err(error) = self.disk.open(&path, Open::Create)
         {
             tracing::debug!(path = %path.display(), %error, "a file cannot be created; the next start tries again");
+            // Otherwise a power loss could leave records without a topic, which are set aside.
+            let only_copy = dir.join(PARTITION_META);
+            let synced = self.disk.open(&only_copy, Open::Read).and_then(|file| file.sync_data());
+            return synced.map_err(StorageError::io("sync", only_copy));
         }
+        Ok(())
     }
 
     /// Returns true if the directory has no files but those with the id of its topic.
