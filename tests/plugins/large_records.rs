@@ -124,11 +124,11 @@ fn unnesting(before: &Value, output: &Value) -> Value {
 
 #[test]
 fn each_element_of_the_longest_array_becomes_a_result_or_a_row_for_the_next_step() {
-    let unnest = json!({"Unnest": {"array": {"Column": 0}, "is_outer": false}});
+    let unnest = json!({"Unnest": {"array": [{"Column": 0}], "is_outer": false}});
     let element = json!({"Column": [1, {"Json": {"Plain": "Any"}}]});
     let results = json!({"Results": {"key": "Unchanged", "value": element, "order": [], "is_attached": true}});
     let rows = json!({"Rows": {"port": 0, "key": [0], "splits": false}});
-    let only_element = json!([unnest, {"Project": [{"Column": 1}]}]);
+    let only_element = json!([unnest, {"Project": [[{"Column": 1}]]}]);
     for config in [unnesting(&json!([unnest]), &results), unnesting(&only_element, &rows)] {
         let attachment = attach(&runtime(), &plugin("sql"), &config);
         assert_accepts(&attachment, &Stores::default(), "k", &array_of("0", LARGE));
