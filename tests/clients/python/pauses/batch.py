@@ -39,6 +39,9 @@ class Batch:
         kill_after = self.rng.randrange(ROUNDS)
         for number, pause in enumerate(self.rng.sample(PAUSES, ROUNDS)):
             self.send(number)
+            # On a busy machine, a query that is behind would not notice the pause.
+            if pause == max(PAUSES):
+                self.await_steps()
             time.sleep(pause)
             if number == kill_after:
                 self.kill()
@@ -99,6 +102,11 @@ class Batch:
             return any(it.get("lag") != 0 for it in self.cluster.request("GET", "/v1/groups") if it["name"] != "reader")
         except Refused:
             return True
+
+    def await_steps(self) -> None:
+        deadline = time.monotonic() + PATIENCE
+        while self.has_lag() and time.monotonic() < deadline:
+            time.sleep(0.5)
 
     def settle(self) -> None:
         """Reads until no step has a lag, and no result has come for a while."""
