@@ -28,6 +28,9 @@ const PROGRESS_TIME_PER_FOLLOWER: Duration = Duration::from_millis(5);
 /// A page up to this size is encoded at once, because the way to a guest thread and back would cost more.
 const SMALL_PAGE_BYTES: usize = 4 << 10;
 
+/// Makes the bytes of an event, possibly on another thread.
+pub type Encode = Arc<dyn Fn(&SqlEvent) -> Vec<u8> + Send + Sync>;
+
 /// The events of a query. It runs only while [`Self::next_event`] is awaited, and ends when it is dropped.
 pub struct SqlQuery {
     records: Arc<RecordService>,
@@ -68,7 +71,7 @@ impl SqlQuery {
     }
 
     /// Returns the bytes that `encode` makes of the next event, or `None` after `end` or `error`.
-    pub async fn next_event(&mut self, encode: fn(&SqlEvent) -> Vec<u8>) -> Option<Vec<u8>> {
+    pub async fn next_event(&mut self, encode: Encode) -> Option<Vec<u8>> {
         if let Some(plan) = self.prepared.description.take() {
             return Some(encode(&SqlEvent::Plan(plan)));
         }
@@ -87,6 +90,7 @@ impl SqlQuery {
             Ok(SqlEvent::Rows(rows)) if is_small(&rows) => SqlEvent::Rows(rows),
             // A page takes milliseconds, for which the producers on this thread would wait.
             Ok(rows @ SqlEvent::Rows(_)) => {
+                let encode = Arc::clone(&encode);
                 match self.records.compute_in(self.prepared.lane, move |_| encode(&rows)).await {
                     Ok(bytes) => return Some(bytes),
                     Err(error) => SqlEvent::Error(error.into()),

@@ -2,6 +2,7 @@
 //!
 //! A task of its own makes the events, so a client that stops reading stops it between two of them, where it has no turn of the node's budget.
 
+use crate::HttpContext;
 use crate::call::Call;
 use crate::guard::KeptCredentials;
 use crate::routes::Answer;
@@ -10,10 +11,12 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use millrace_access::Caller;
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_shares::Tenant;
 use serde::Serialize;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -24,6 +27,27 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// Makes the future that sends the events of a response.
 pub type Writer = Box<dyn FnOnce(mpsc::Sender<Bytes>) -> BoxFuture<'static, ()>>;
+
+/// Writes the `error` events of one caller. They follow the head of the response, so the port cannot hide topics in them.
+#[derive(Clone)]
+pub struct ErrorEvents {
+    context: Arc<HttpContext>,
+    caller: Caller,
+}
+
+impl ErrorEvents {
+    /// Creates it for the caller of a request.
+    pub fn of(call: &Call) -> Self {
+        Self { context: Arc::clone(&call.context), caller: call.caller.clone() }
+    }
+
+    /// Appends an error without the topics that the caller may not describe, such as the source of a view.
+    pub fn append(&self, out: &mut Vec<u8>, error: &ErrorAnswer) {
+        let image = self.context.metadata.image();
+        let shown = self.context.guard.authorizer().hidden_topics(&image, &self.caller, "").render(&error.error);
+        event(out, "error", None, &ErrorAnswer { error: shown.into(), ..error.clone() });
+    }
+}
 
 /// Returns the response that sends the events of `write`. Dropping its body ends that future, and so do credentials that are
 /// no longer valid. `at_shutdown` tells the client what to do if the node stops. `slot` is dropped with the body.

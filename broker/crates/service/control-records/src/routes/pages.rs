@@ -3,18 +3,18 @@
 use crate::read::RecordStream;
 use bytes::Bytes;
 use millrace_api::{ErrorAnswer, ReadProgress, RecordsAnswer};
-use millrace_http::events::event;
+use millrace_http::events::{ErrorEvents, event};
 use tokio::sync::mpsc;
 
 /// Reads a page whenever the client has taken the one before it.
-pub(super) async fn read(mut pages: RecordStream, send: mpsc::Sender<Bytes>) {
+pub(super) async fn read(mut pages: RecordStream, errors: ErrorEvents, send: mpsc::Sender<Bytes>) {
     let mut last = None;
     while !pages.has_ended() {
         let Ok(room) = send.reserve().await else { return };
         let mut out = Vec::new();
         match pages.next_page().await {
             Ok(page) => page_events(&mut out, page, &mut last, pages.has_ended()),
-            Err(error) => event(&mut out, "error", None, &ErrorAnswer::from(error)),
+            Err(error) => errors.append(&mut out, &ErrorAnswer::from(error)),
         }
         if !out.is_empty() {
             room.send(out.into());

@@ -59,7 +59,9 @@ async fn list(service: Arc<RecordService>, call: Call) -> Answer {
     if query.stream || query.follow || text("accept").is_some_and(|types| types.contains(events::MEDIA_TYPE)) {
         let (pages, slot) = service.stream_records(&call.caller, call.name(), &query).await?;
         let advice = "continue at the last id on another node";
-        return events::response(&call, Box::new(slot), advice, Box::new(|send| Box::pin(pages::read(pages, send))));
+        let errors = events::ErrorEvents::of(&call);
+        let write: events::Writer = Box::new(|send| Box::pin(pages::read(pages, errors, send)));
+        return events::response(&call, Box::new(slot), advice, write);
     }
     let page = service.read_records(&call.caller, call.name(), &query).await?;
     // This comes second, so that a refused read is audited once, and asks no other node.
