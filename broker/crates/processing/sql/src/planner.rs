@@ -77,6 +77,16 @@ impl<'a> Planner<'a> {
         *self.request.place == Place::AdHoc { follows: false }
     }
 
+    /// Returns true if no operator waits for the stream time. Results are written at once, and corrected later.
+    pub fn corrects(&self) -> bool {
+        self.request.corrects()
+    }
+
+    /// Returns the grace period in milliseconds, which is 0 if the query has none.
+    pub fn grace(&self) -> i64 {
+        self.request.settings.grace.map_or(0, milliseconds)
+    }
+
     /// Binds the call of a function or an operator that the text only implies.
     pub fn call(&self, name: &str, arguments: Vec<Typed>, span: Span) -> Result<Typed, SqlError> {
         bind::call(name, arguments, self.zone()).at(span)

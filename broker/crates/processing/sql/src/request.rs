@@ -18,6 +18,13 @@ pub struct Request<'a> {
     pub catalog: &'a Catalog,
 }
 
+impl Request<'_> {
+    /// Returns true if no operator waits for the stream time. Results are written at once, and corrected later.
+    pub(crate) fn corrects(&self) -> bool {
+        self.settings.grace.is_none() && *self.place != Place::AdHoc { follows: false }
+    }
+}
+
 /// Where a query runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
@@ -51,8 +58,8 @@ pub enum Stage {
 /// The settings that change the plan of a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// How far records may be out of order.
-    pub grace: Duration,
+    /// How long operators wait for records that are out of order. Without it, they write at once and correct later.
+    pub grace: Option<Duration>,
     /// How long state without a window is kept.
     pub expiry: Option<Duration>,
     /// The time zone of expressions and windows that name none. The default is UTC.

@@ -50,7 +50,7 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         _ => Place::Topic,
     };
     let settings = Settings {
-        grace: Duration::from_secs(if has("patient") { 60 } else { 1 }),
+        grace: (!has("corrects")).then(|| Duration::from_secs(if has("patient") { 60 } else { 1 })),
         expiry: has("expires").then_some(Duration::from_secs(60)),
         zone: has("berlin").then(|| "Europe/Berlin".to_owned()),
         skips_faults: has("skips"),

@@ -79,7 +79,7 @@ pub(crate) struct Keyed {
     pub input: Node,
     pub keys: Vec<Id>,
     pub kind: KeyedKind,
-    /// The time for which it waits.
+    /// The time for which it waits. In a query that corrects its results, it is the time by which state is freed.
     pub clock: Option<Clock>,
     /// Whether its keys must not expire.
     pub is_lasting: bool,

@@ -9,7 +9,6 @@ use millrace_control::ControlError;
 use millrace_control::requests::invalid;
 use millrace_control_plan::Desired;
 use millrace_files::TopicFile;
-use millrace_files::query::GRACE;
 use millrace_metadata::{FaultPolicy, Image};
 use millrace_model::{IntoOrdered as _, Message, Timestamp};
 use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, SqlError, TaskInput};
@@ -113,7 +112,7 @@ impl ParsedRequest {
         let request = &self.request;
         let of_file = self.file.as_ref().and_then(|file| file.query.as_ref());
         Settings {
-            grace: request.grace_ms.map(Duration::from_millis).or(of_file.map(|it| it.grace)).unwrap_or(GRACE),
+            grace: request.grace_ms.map(Duration::from_millis).or_else(|| of_file?.grace),
             expiry: of_file.and_then(|it| it.expiry).filter(|_| request.follow),
             zone: request.zone.clone().or_else(|| Some(of_file?.query.zone.as_ref()?.value.clone())),
             skips_faults: request.on_fault == SqlFaultPolicy::Drop,

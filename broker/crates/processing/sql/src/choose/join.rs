@@ -143,7 +143,7 @@ impl Planner<'_> {
             let timing = timing.map_err(|reason| self.not_in_order(time, AS_OF, reason, join.span))?;
             clock.timing.lag = clock.timing.lag.max(timing.lag);
         }
-        clock.timing.lag = clock.timing.lag.max(crate::milliseconds(self.request.settings.grace));
+        clock.timing.lag = clock.timing.lag.max(self.grace());
         join.method = Method::Temporal { clock, version };
         let mut conditions = std::mem::take(&mut join.conditions);
         if join.kind == JoinKind::Inner {

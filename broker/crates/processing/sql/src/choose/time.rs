@@ -3,13 +3,16 @@
 //! No topic declares its time. An operator that waits for a time column traces it to the scans that it is from, and
 //! those make it the timestamp of their records. So a scan has one time. All tasks of a query share the stream time, so
 //! on the way back, each operator adds how long it holds rows.
+//!
+//! In a query that corrects its results, no operator waits. It traces its time all the same, because its floor stays
+//! behind the stream time. A lag then says for how long the rows of a time can still change if records are in order.
 
 use crate::bind::{self, Typed};
 use crate::columns::Id;
 use crate::error::Locate;
 use crate::exprs::{is_not_null, or_epoch, untyped, used_columns};
 use crate::tree::{Clock, Core, Join, Keyed, KeyedKind, Method, Node, Op, Timing};
-use crate::{Planner, SqlError, milliseconds};
+use crate::{Planner, SqlError};
 use sql_expr::plan::JoinKind;
 use sql_expr::{Expr, Type};
 use sqlparser::tokenizer::Span;
@@ -62,6 +65,12 @@ impl Planner<'_> {
         Ok(Clock { time, timing })
     }
 
+    /// Ties a column of `node` to the stream time, for an operator that frees its state by that time and waits for
+    /// nothing. Without a clock, the operator must keep all its state, and `node` is unchanged.
+    pub(super) fn floor_clock(&mut self, node: &mut Node, time: Id) -> Option<Clock> {
+        self.clock(node, time).ok()
+    }
+
     /// Like [`Self::clock`], for a `feature` of SQL that cannot work without a clock.
     pub(super) fn require_clock(
         &mut self,
@@ -82,7 +91,8 @@ impl Planner<'_> {
 
     /// Follows `time` down to the scans, makes it their time, and returns its bounds in the rows of `node`.
     pub(super) fn trace(&mut self, node: &mut Node, time: &Expr) -> Result<Timing, Reason> {
-        if node.traits.retracts {
+        // A floor can follow the corrections of a stream. Any row of a table can change, however old its time is.
+        if node.traits.retracts && (!self.corrects() || matches!(node.core, Core::Scan(_))) {
             return Err(UPDATED);
         }
         if !node.covers(time, &self.columns) {
@@ -121,7 +131,7 @@ impl Planner<'_> {
                     None if source != Expr::Column(scan.timestamp) => self.set_time(node, time, &source),
                     _ => {}
                 }
-                Ok(Timing { lag: milliseconds(self.request.settings.grace), ..Timing::default() })
+                Ok(Timing { lag: self.grace(), ..Timing::default() })
             }
         }
     }
@@ -172,6 +182,9 @@ impl Planner<'_> {
     }
 
     fn trace_keyed(&mut self, keyed: &mut Keyed, time: &Expr) -> Result<Timing, Reason> {
+        if self.corrects() {
+            return self.trace_corrected(keyed, time);
+        }
         let clock = keyed.clock.ok_or(UPDATED)?;
         // The operator holds each row until its clock has passed, which delays the row's other times as well.
         let held = capped_sum(clock.timing.lag, MARGIN);
@@ -185,6 +198,19 @@ impl Planner<'_> {
         }
         let timing = self.trace(&mut keyed.input, time)?;
         Ok(Timing { lag: capped_sum(held, self.distance(time, timing, clock)), ..timing })
+    }
+
+    /// Traces a time through an operator that holds no row back.
+    fn trace_corrected(&mut self, keyed: &mut Keyed, time: &Expr) -> Result<Timing, Reason> {
+        if let KeyedKind::Sessions(window, _) = &keyed.kind {
+            // A session is retracted with its last end, which the next row of that session is not after.
+            let clock = keyed.clock.filter(|_| *time == Expr::Column(window.end)).ok_or(DERIVED)?;
+            return Ok(Timing { lag: clock.timing.lag, ..Timing::default() });
+        }
+        // Without a floor of its own, the operator can retract a row of any age.
+        let clock = keyed.clock.ok_or(UPDATED)?;
+        let timing = self.trace(&mut keyed.input, time)?;
+        Ok(Timing { lag: capped_sum(clock.timing.lag, self.distance(time, timing, clock)), ..timing })
     }
 
     fn trace_join(&mut self, join: &mut Join, time: &Expr) -> Result<Timing, Reason> {
@@ -201,6 +227,10 @@ impl Planner<'_> {
                 let held = capped_sum(left.timing.lag.max(right.timing.lag), reach + MARGIN);
                 let spreads = [left.timing.before, left.timing.after, right.timing.before, right.timing.after];
                 if is_left { (left, held, 0) } else { (right, held, spreads.into_iter().fold(reach, capped_sum)) }
+            }
+            // The rows of a stream keep their times when a table changes their partners.
+            Method::Regular if self.corrects() => {
+                return self.trace(if is_left { &mut join.left } else { &mut join.right }, time);
             }
             _ => return Err(JOINED),
         };

@@ -85,7 +85,7 @@ fn query_time(plan: &Plan, written: &TopicQuery, state_id: &str) -> Option<Query
     let TimeOptions { idle_timeout_ms, upstream_idle_ms, keeps_late: _ } = written.plugin.follow.as_ref()?.time;
     let upstream_idle_ms = upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let grace_ms = millis(written.grace);
+    let grace_ms = written.grace.map_or(0, millis);
     let settings = json!([state_id, grace_ms, written.expiry.map(millis), idle_timeout_ms, upstream_idle_ms]);
     Some(QueryTime { id: format!("{:.16}", ContentHash::of(settings.to_string().as_bytes()).to_string()), grace_ms })
 }

@@ -47,8 +47,6 @@ pub const TIME: Duration = Duration::from_secs(5);
 pub const INLINE_TIME: Duration = Duration::from_millis(200);
 /// The default limit of the state of a step, in bytes for each partition.
 pub const STATE: u64 = 1 << 30;
-/// The default time by which records may be out of order.
-pub const GRACE: Duration = Duration::from_secs(1);
 /// Maximum number of functions in a file.
 const MAX_FUNCTIONS: usize = 64;
 /// Maximum number of topics in `[columns]`.
@@ -61,8 +59,8 @@ const OWN_KEYS: [&str; 3] = ["columns", "zone", "allow-in-key"];
 pub struct TopicQuery {
     /// The query.
     pub query: Query,
-    /// How far records may be out of order.
-    pub grace: Duration,
+    /// How long windows wait for records that are out of order. Without it, results are corrected instead.
+    pub grace: Option<Duration>,
     /// How long state without a window is kept.
     pub expiry: Option<Duration>,
     /// Whether records are divided anew even if the query groups them by their own keys.
@@ -139,7 +137,7 @@ pub(super) fn read_of_topic(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> 
     }
     root.read_table("query", |section| {
         let query = Query::read(topic.sql("query"), section, |key| !key.starts_with("owner"));
-        let grace = section.quantity("grace", units::duration, ["0s", "3650d"]).map_or(GRACE, |it| it.value);
+        let grace = section.quantity("grace", units::duration, ["0s", "3650d"]).map(|it| it.value);
         let expiry = section.quantity("expire-after", units::duration, ["1s", "36500d"]).map(|it| it.value);
         let repartitions = section.is_on("repartition");
         let has_mini_batches = section.is_on("mini-batch");
