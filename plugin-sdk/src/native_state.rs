@@ -1,14 +1,39 @@
-//! `wit/state.wit`, `wit/event-time.wit` and `wit/table.wit` for unit tests, which have no broker. Nothing limits their sizes.
+//! `wit/state.wit`, `wit/event-time.wit` and `wit/table.wit` for unit tests, which have no broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// A value and the time at which it expires.
-type Entry = (Vec<u8>, Option<i64>);
+/// The milliseconds by which the floor stays behind the stream time.
+const FLOOR_MARGIN: i64 = 15 * 60_000;
+
+/// A value and how long it stays.
+type Entry = (Vec<u8>, Lifetime);
+
+#[derive(Clone, Copy)]
+enum Lifetime {
+    Unlimited,
+    /// The entry expires at this stream time.
+    Until(i64),
+    /// The entry stays until the floor is above this time.
+    Held(i64),
+}
+
+impl Lifetime {
+    const fn expiry(self) -> Option<i64> {
+        if let Self::Until(time) = self { Some(time) } else { None }
+    }
+
+    const fn held_time(self) -> Option<i64> {
+        if let Self::Held(time) = self { Some(time) } else { None }
+    }
+}
 
 #[derive(Default)]
 struct Store {
     entries: BTreeMap<Vec<u8>, Entry>,
+    /// The number of entries above which the floor rises.
+    limit: Option<usize>,
+    floor: Option<i64>,
     time: i64,
     /// Whether records leave the stream time as it is.
     is_held: bool,
@@ -47,8 +72,19 @@ impl Store {
         self.replaced.push((key.to_vec(), before));
     }
 
-    fn value(&self, (value, expires): &Entry) -> Option<Vec<u8>> {
-        expires.is_none_or(|expires| expires > self.record_time).then(|| value.clone())
+    fn value(&self, (value, lifetime): &Entry) -> Option<Vec<u8>> {
+        lifetime.expiry().is_none_or(|expires| expires > self.record_time).then(|| value.clone())
+    }
+
+    /// Frees the held entries with the earliest times while there are more entries than the limit.
+    fn raise_floor(&mut self) {
+        while self.limit.is_some_and(|limit| self.entries.len() > limit)
+            && let Some(earliest) = self.entries.values().filter_map(|(_, lifetime)| lifetime.held_time()).min()
+            && earliest < self.time.saturating_sub(FLOOR_MARGIN)
+        {
+            self.floor = Some(earliest + 1);
+            self.entries.retain(|_, (_, lifetime)| lifetime.held_time() != Some(earliest));
+        }
     }
 }
 
@@ -59,6 +95,7 @@ pub(crate) fn clear() {
 pub(crate) fn begin_record(timestamp: i64) -> i64 {
     STATE.with_borrow_mut(|store| {
         store.replaced.clear();
+        store.raise_floor();
         store.firing = None;
         (store.time_before, store.record_time) = (store.time, store.time.max(timestamp));
         if !store.is_held {
@@ -88,18 +125,32 @@ pub(crate) fn put(key: &[u8], value: &[u8], expires: Option<i64>) {
         let is_exact = |expires| store.time == 0 && expires > store.record_time;
         let expires =
             expires.map(|at| if is_exact(at) { at } else { at.saturating_add(store.record_time - store.time) });
-        store.set(key, Some((value.to_vec(), expires)));
+        store.set(key, Some((value.to_vec(), expires.map_or(Lifetime::Unlimited, Lifetime::Until))));
     });
 }
 
 pub(crate) fn keep(key: &[u8], value: &[u8], until: i64) {
-    STATE.with_borrow_mut(|store| store.set(key, Some((value.to_vec(), Some(until)))));
+    STATE.with_borrow_mut(|store| store.set(key, Some((value.to_vec(), Lifetime::Until(until)))));
 }
 
-pub(crate) fn kept(key: &[u8]) -> Option<Entry> {
+pub(crate) fn kept(key: &[u8]) -> Option<(Vec<u8>, Option<i64>)> {
     STATE.with_borrow(|store| {
-        store.entries.get(key).filter(|(_, until)| until.is_none_or(|it| it > store.time)).cloned()
+        let (value, lifetime) = store.entries.get(key)?;
+        lifetime.expiry().is_none_or(|until| until > store.time).then(|| (value.clone(), lifetime.expiry()))
     })
+}
+
+pub(crate) fn hold(key: &[u8], value: &[u8], time: i64) {
+    let entry = (time >= floor()).then(|| (value.to_vec(), Lifetime::Held(time)));
+    STATE.with_borrow_mut(|store| store.set(key, entry));
+}
+
+pub(crate) fn floor() -> i64 {
+    STATE.with_borrow(|store| store.floor.unwrap_or(i64::MIN))
+}
+
+pub(crate) fn set_limit(entries: usize) {
+    STATE.with_borrow_mut(|store| store.limit = Some(entries));
 }
 
 pub(crate) fn wake_at(time: i64) {

@@ -39,6 +39,8 @@ pub struct State {
     pub(crate) timestamp: i64,
     /// Whether the plugin has read the stream time for it.
     pub(crate) has_read_time: Cell<bool>,
+    /// The floor, if the plugin has read it for the current record.
+    floor: Cell<Option<i64>>,
     /// The index of the current record in its batch, or `None` in a call without records.
     pub(crate) index: Option<u32>,
     /// The earliest and the latest time for which this call has asked to be woken.
@@ -58,6 +60,7 @@ impl State {
             time: 0,
             timestamp: 0,
             has_read_time: Cell::new(false),
+            floor: Cell::new(None),
             index: None,
             wakes_at: (i64::MAX, i64::MIN),
             closed_windows: 0,
@@ -70,6 +73,7 @@ impl State {
     pub(crate) fn begin_record(&mut self, timestamp: i64) {
         (self.time, self.timestamp) = (host::begin_record(timestamp), timestamp);
         self.has_read_time.set(false);
+        self.floor.set(None);
     }
 
     pub(crate) fn undo_record(&mut self) {
@@ -142,6 +146,22 @@ impl State {
     /// the stream time and the current record. Records of a slower partition may still need that.
     pub fn kept(&self, key: impl AsRef<[u8]>) -> Option<(Vec<u8>, Option<i64>)> {
         event_time::kept(key.as_ref())
+    }
+
+    /// Like [`Self::put`], but the entry only stays until the state is almost full. The broker then frees the entries with the earliest
+    /// times, and raises the [floor](Self::floor) above them. An entry whose time is below the floor is not kept.
+    pub fn hold(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, time: i64) {
+        event_time::hold(key.as_ref(), value.as_ref(), time);
+    }
+
+    /// Returns the floor. Every entry that was [held](Self::hold) with this time or a later one is there, and none with an earlier time is.
+    /// A record that needs an earlier one is [late](Self::report_late).
+    ///
+    /// The floor is `i64::MIN` at first, never falls, and stays 15 minutes behind the stream time. It does not move within a record.
+    pub fn floor(&self) -> i64 {
+        let floor = self.floor.get().unwrap_or_else(event_time::floor);
+        self.floor.set(Some(floor));
+        floor
     }
 
     /// Returns the first key from `start` on and before `end`.

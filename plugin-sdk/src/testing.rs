@@ -101,6 +101,13 @@ pub fn clear_state() {
     crate::native_state::clear();
 }
 
+/// Limits the state of this thread to a number of entries, until [`clear_state`]. Before each record, the [floor](State::floor) then rises
+/// until the state has no more than these, or until it is 15 minutes behind the stream time. A state that stays larger is no error.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn set_state_limit(entries: usize) {
+    crate::native_state::set_limit(entries);
+}
+
 /// Advances the stream time of this thread, as the slowest partition of an upstream plugin does. From then on, records do not advance it.
 /// Calls `wake` at each time for which the plugin has asked, and returns what it emits.
 ///

@@ -487,6 +487,70 @@ pub mod millrace {
                     result9
                 }
             }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Like `state.put`, but the entry stays until the state is almost full. The broker then frees the entries with the earliest times, and
+            /// raises the floor above them. An entry whose time is below the floor is not kept. `kept` returns no time for these entries.
+            #[allow(async_fn_in_trait)]
+            pub fn hold(key: &[u8], value: &[u8], time: i64) -> () {
+                unsafe {
+                    let vec0 = key;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = value;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
+                    unsafe extern "C" {
+                        #[link_name = "hold"]
+                        fn wit_import2(
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: i64,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: i64,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import2(
+                        ptr0.cast_mut(),
+                        len0,
+                        ptr1.cast_mut(),
+                        len1,
+                        _rt::as_i64(&time),
+                    );
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the floor. Every entry that was held with this time or a later one is there, and none with an earlier time is. A record that
+            /// needs an earlier one is late. The floor is the smallest `s64` at first, never falls, and stays 15 minutes behind the stream time. It only
+            /// moves in `state.begin-record` and between calls.
+            #[allow(async_fn_in_trait)]
+            pub fn floor() -> i64 {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.1")]
+                    unsafe extern "C" {
+                        #[link_name = "floor"]
+                        fn wit_import0() -> i64;
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0() -> i64 {
+                        unreachable!()
+                    }
+                    let ret = wit_import0();
+                    ret
+                }
+            }
         }
         /// Timers by record time, for an aggregate. It needs the grant `state`. The broker stores the timers and says when they fire.
         ///

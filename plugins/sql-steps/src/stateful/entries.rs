@@ -57,7 +57,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Returns the `order` with which it was [held](Context::hold).
+    /// Returns the `order` with which it was [held back](Context::hold_back).
     pub fn order(&self) -> &[u8] {
         // Its name has a letter and two times before that, and a number after it.
         self.name.get(17..self.name.len().saturating_sub(8)).unwrap_or_default()
@@ -296,7 +296,7 @@ impl Context<'_> {
     /// Keeps a value until no row can arrive that is not after a time in microseconds. Values of one time come back in the order
     /// of `order`, and then of their arrival. One that is late waits for the next advance of the time, so that its turn does not
     /// depend on when the others are taken. Returns the watermark at which it is due.
-    pub(super) fn hold(&mut self, micros: i64, order: &[u8], value: &[u8]) -> Outcome<i64> {
+    pub(super) fn hold_back(&mut self, micros: i64, order: &[u8], value: &[u8]) -> Outcome<i64> {
         let due = micros.div_euclid(1000).max(self.watermark()) + 1;
         let name = [&waiting(due, &[])[..], &number_bytes(micros), order, &self.next_sequence()?].concat();
         self.state.put(name, value);

@@ -231,6 +231,16 @@ impl<'a> Context<'a> {
         self.step.writer.write(delta, Inherited::Nothing, &mut self.written)
     }
 
+    /// Stores an entry that stays until the [floor](Self::floor) is above a time in milliseconds.
+    fn hold(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, time: i64) {
+        self.state.hold(key, value, time);
+    }
+
+    /// Returns the earliest time whose held entries are all there. A record that needs an earlier one is late as a whole.
+    fn floor(&self) -> i64 {
+        self.state.floor()
+    }
+
     /// Returns the earliest time of a row that is not late.
     const fn watermark(&self) -> i64 {
         self.state.time() - self.step.grace

@@ -27,7 +27,7 @@ impl StatefulOperator for Over {
             if context.note_row(is_timely) {
                 let mut order = Vec::new();
                 rows::write_order(row, &self.order, &mut order);
-                let due = context.hold(micros_of(self, row)?, &order, &rows::row_bytes(row))?;
+                let due = context.hold_back(micros_of(self, row)?, &order, &rows::row_bytes(row))?;
                 if !self.keeps_first {
                     context.note_upcoming(key, due, time);
                 }

@@ -75,7 +75,7 @@ impl TemporalJoiner {
         if context.note_row(is_timely) {
             let order = if is_in_time { vec![AFTER_VERSIONS] } else { order_by_time(time, 0) };
             let micros = rows::micros(&row[self.join.time])?.max(context.watermark().saturating_mul(1000));
-            context.hold(micros, &order, &waiting_value(0, row, *is_insertion))?;
+            context.hold_back(micros, &order, &waiting_value(0, row, *is_insertion))?;
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl TemporalJoiner {
         }
         row.extend((!self.join.retracts).then(|| Value::TimestampTz(timestamp.saturating_mul(1000))));
         let micros = time.max(context.watermark()).saturating_mul(1000);
-        let due = context.hold(micros, &order_by_time(time, 1), &waiting_value(1, &row, is_insertion))?;
+        let due = context.hold_back(micros, &order_by_time(time, 1), &waiting_value(1, &row, is_insertion))?;
         context.note_upcoming(&row[..keys], due, time);
         Ok(())
     }
