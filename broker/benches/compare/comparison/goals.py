@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from .workloads.day import LOGS, MIN_CYCLES
-from .workloads.nexmark import QUERIES
+from .workloads.nexmark import QUERIES, WITHOUT_GRACE
 from .workloads.steady import CELLS, NODES, Cell
 from .workloads.streams import STREAMS
 
@@ -81,6 +81,7 @@ GOALS = [
     Goal("nexmark", "cpu_s", "kafka", 1 / 3),
     Goal("nexmark", "peak_mb", "kafka", 0.1),
     *(Goal(query, metric, "kafka", 1) for query in QUERIES for metric in ("cpu_s", "wall_s")),
+    *(Goal(name, "cpu_s", query, 2) for query, name in WITHOUT_GRACE.items()),
     Goal("where-produce", "cpu_mrec", "filter-produce", 1.2),
     Goal("where-follow", "cpu_mrec", "filter-follow", 1.2),
     Goal("group-by-window", "cpu_mrec", "count-by-window", 1.2),

@@ -55,6 +55,7 @@ METRICS = {
     "day_mb": Metric("bound for a day", "MB", False, 1.35),
     "cycles": Metric("reached its bound", "times", True, 2),
     "growth_mb": Metric("memory growth", "MB", False, 2),
+    "state_mb": Metric("memory of states", "MB", False, 1.05),
     "shrinks": Metric("in-sync shrinks", "", False, 2),
 }
 

@@ -90,6 +90,16 @@ class Millrace(Broker):
     def address(self, above: int) -> str:
         return f"127.0.0.1:{self.ports[0] + above}"
 
+    def gauge(self, name: str) -> float:
+        """Returns a metric of the first node that has no labels."""
+        with closing(HTTPConnection(self.address(1000), timeout=300)) as http:
+            http.request("GET", "/metrics")
+            lines = http.getresponse().read().decode().splitlines()
+        values = [line.split()[1] for line in lines if line.startswith(f"{name} ")]
+        if not values:
+            raise Failure(f"{self.name} does not have the metric {name}")
+        return float(values[0])
+
     def node_file(self, node: int) -> str:
         text = f'node-id = {node + 1}\ndata-dir = "data-{node}"\n'
         text += f'listen = "{self.address(node)}"\nhttp = "{self.address(1000 + node)}"\n'

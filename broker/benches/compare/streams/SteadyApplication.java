@@ -32,7 +32,7 @@ public final class SteadyApplication {
     private static final Duration JOIN_DISTANCE = Duration.ofSeconds(2);
 
     /**
-     * Under overload, Streams lets its two inputs drift apart by seconds, and would drop pairs with the query's grace
+     * Under overload, Streams lets its two inputs drift apart by seconds, and would drop pairs with a short grace
      * period. It deletes the state of a join in segments of at least a minute, so the longer period adds no work.
      */
     private static final Duration JOIN_GRACE = Duration.ofMinutes(1);

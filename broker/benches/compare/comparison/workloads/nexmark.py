@@ -2,19 +2,20 @@
 
 import hashlib
 import json
+import re
 import shutil
 import statistics
 import subprocess
 import time
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
 from .. import linux
 from ..broker import Broker
 from ..metrics import MB
-from ..products import Millrace
+from ..products import Millrace, request
 from ..programs import TARGET, Failure, Report, note
 from ..queries import SOURCES, Service, client_of, create, idleness, last_commit, service
 from ..run import Run
@@ -34,16 +35,23 @@ KEYS = {
     "q19": ["auction", "place"],
 }
 WITH_WINDOWS = ["q5", "q7", "q8", "q11", "q12"]
+# The workloads that run these queries a second time, with results that are corrected.
+WITHOUT_GRACE = {query: f"{query}-no-grace" for query in WITH_WINDOWS}
 # It makes Millrace compile both of its plugins for SQL.
 WARM_UP = '[topic]\nname = "warm"\nquery = "SELECT state, count(*) AS people FROM person GROUP BY state"\n'
 
 
 def measure(run: Run, brokers: list[Broker]) -> None:
-    queries = [query for query in QUERIES if run.wanted("nexmark", query)]
+    queries = [query for query in QUERIES if run.wanted("nexmark", query) or is_repeated(run, query)]
     for _ in run.rounds("nexmark"):
         # In the first round, Flink comes first, so its results are there for the comparison.
         run.each(brokers, "nexmark", partial(on_broker, run, queries))
         record_means(run, queries, [broker.name for broker in brokers])
+
+
+def is_repeated(run: Run, query: str) -> bool:
+    """Returns true if the query also runs without its grace period."""
+    return query in WITHOUT_GRACE and run.wanted("nexmark", "no-grace", WITHOUT_GRACE[query])
 
 
 def on_broker(run: Run, queries: list[str], broker: Broker) -> None:
@@ -57,7 +65,9 @@ def on_broker(run: Run, queries: list[str], broker: Broker) -> None:
             system = System(run, broker, client, flink)
             system.warm_up(queries)
             for query in queries:
-                run.attempt(query, broker.name, system.measure, query)
+                has_results = run.attempt(query, broker.name, system.measure, query)
+                if has_results and broker.name == "ours" and is_repeated(run, query):
+                    run.attempt(WITHOUT_GRACE[query], broker.name, system.measure_without_grace, query)
 
 
 def flink_of(run: Run, broker: Broker) -> AbstractContextManager[Service]:
@@ -80,6 +90,8 @@ class System:
     broker: Broker
     client: Service
     flink: Service | None
+    # The number of rows and their digest, for each query that has run.
+    summaries: dict[str, Report] = field(default_factory=dict)
 
     def warm_up(self, queries: list[str]) -> None:
         if not self.run.warm_passes:
@@ -117,6 +129,36 @@ class System:
         times = {"cpu_s": cpu_s - start_cpu_s, "wall_s": wall_s - start_s}
         self.run.record(query, self.broker.name, raw, peak_mb=peak_mb, **times)
 
+    def measure_without_grace(self, query: str) -> None:
+        """Runs a query with windows again, and compares its final table with the rows that it had with `grace`."""
+        broker, name = self.broker, WITHOUT_GRACE[query]
+        assert isinstance(broker, Millrace)
+        file, removed = re.subn(r"(?m)^grace = .*\n", "", topic_file(query))
+        assert removed == 1, f"the file of {query} has no grace period"
+        broker.settle()
+        linux.reset_peak_memory(broker.pids())
+        try:
+            with broker.metered(name) as usage:
+                began = time.monotonic()
+                broker.submit(file)
+                wall_s = last_commit(self.client, query, idleness(broker)) - began
+            sizes = {"peak_mb": broker.memory("VmHWM"), "state_mb": broker.gauge("millrace_states_memory_bytes") / MB}
+            found = self.read_table(broker, query, saved_results(self.run) / f"{name}.txt")
+        finally:
+            broker.load("admin", "delete", "--topic", query)
+        if found != (expected := self.summaries[query]):
+            rows = f"its {found['rows']} rows differ from the {expected['rows']} with grace"
+            raise Failure(f"{rows}; see {saved_results(self.run)}")
+        self.run.record(name, broker.name, found, cpu_s=usage.cpu_s, wall_s=wall_s, **sizes)
+
+    def read_table(self, broker: Millrace, query: str, file: Path) -> Report:
+        """Returns the summary of the corrected results of a query, unless it has stopped."""
+        for problem in request(broker.address(1000), "GET", "/v1/problems")["problems"]:
+            if problem["code"] == "plugin-halted":
+                raise Failure(f"{problem['subject']} has stopped: {problem['cause']}")
+        is_updating = request(broker.address(1000), "GET", f"/v1/topics/{query}")["info"]["query"]["updating"]
+        return self.client.ask(read=query, is_updating=is_updating, has_windows=True, file=str(file))
+
     def start_of_job(self, query: str, pids: list[int]) -> tuple[float, float]:
         """Returns the CPU time and the elapsed time that Flink needs for a query without any events."""
         assert self.flink
@@ -132,7 +174,7 @@ class System:
     def execute(self, query: str) -> float:
         """Runs a query to the end of its input, and returns the time of its last commit."""
         if isinstance(self.broker, Millrace):
-            self.broker.submit((SOURCES / f"topics/{query}.toml").read_text())
+            self.broker.submit(topic_file(query))
             return last_commit(self.client, query, idleness(self.broker))
         assert self.flink
         self.flink.send(query=query, topic=query, key=KEYS.get(query, []))
@@ -149,6 +191,7 @@ class System:
         )
         if not found["rows"]:
             raise Failure("the query has no results")
+        self.summaries[query] = found
         if self.flink:
             saved.write_text(json.dumps(found))
         elif not saved.exists():
@@ -156,6 +199,10 @@ class System:
         elif found != (expected := json.loads(saved.read_text())):
             raise Failure(f"its {found['rows']} rows differ from Flink's {expected['rows']}; see {folder}")
         return found | {"is_checked": saved.exists()}
+
+
+def topic_file(query: str) -> str:
+    return (SOURCES / f"topics/{query}.toml").read_text()
 
 
 def saved_results(run: Run) -> Path:

@@ -74,7 +74,7 @@ class Backlog:
         """Returns the topic file that starts the reader."""
         create(self.broker, output)
         if name not in AT_FOLLOW:
-            return topic_file(output, GROUP_BY)
+            return topic_file(output, GROUP_BY) + '[query]\ngrace = "1s"\n'
         self.plugins += f'[[plugin]]\nname = "{output}"\nstage = "follow"\noutputs = ["{output}"]\n{AT_FOLLOW[name]}\n'
         return topic_file("clicks") + self.plugins
 

@@ -35,9 +35,7 @@ grace = "500ms"''',
 SELECT o.n, o.region, p.n AS payment
 FROM {prefix}orders o JOIN {prefix}payments p ON p._key = o._key
   AND p._timestamp BETWEEN o._timestamp - INTERVAL '2' SECOND AND o._timestamp + INTERVAL '2' SECOND
-"""
-[query]
-grace = "2s"''',
+"""''',
 }
 JOBS = ["load", *QUERIES, "sink"]
 RATES = [10, 1000, 50_000]
@@ -45,7 +43,7 @@ PARTITIONS = [1, 12, 200]
 NODES = [1, 3]
 
 LEAD_IN_SECONDS = 1
-# The state of the join grows until its first rows expire.
+# The first rows of the join are out of reach of new ones after this time.
 JOIN_LEAD_IN_SECONDS = 4
 # A system is overloaded if its last result comes this long after the end of the load.
 MAX_BEHIND_SECONDS = 2
