@@ -49,7 +49,12 @@ fn rows(shell: &Shell, flags: &str, query: &str) -> String {
 
 #[track_caller]
 pub fn follow(site: &Site, query: &str) -> Events {
-    let (head, mut events) = site.open_post("/v1/sql", &json!({"query": query, "follow": true}));
+    open(site, &json!({"query": query, "follow": true}))
+}
+
+#[track_caller]
+fn open(site: &Site, request: &Value) -> Events {
+    let (head, mut events) = site.open_post("/v1/sql", request);
     assert!(head.contains("text/event-stream"), "{head}");
     events.next("plan");
     events
@@ -182,7 +187,8 @@ fn a_followed_query_waits_for_its_slowest_partition_shows_changes_and_counts_lat
     let by_field = "TUMBLE(timed, t, INTERVAL '1' HOUR)";
     let mut windows = ["TUMBLE(orders, INTERVAL '1' MINUTE)", by_field].map(|windows| {
         let with = "WITH timed AS (SELECT to_timestamp(CAST(at AS BIGINT)) AS t FROM orders)";
-        follow(&site, &format!("{with} SELECT count(*) AS n FROM {windows} GROUP BY window_start"))
+        let query = format!("{with} SELECT count(*) AS n FROM {windows} GROUP BY window_start");
+        open(&site, &json!({"query": query, "follow": true, "grace_ms": 1000}))
     });
     windows.iter_mut().for_each(|events| expect(events, &[r#"{"n":180}"#; 2]));
     append(&broker, "orders", vec![(1, batch(Compression::None, [order(1)]))]);
@@ -197,6 +203,18 @@ fn a_followed_query_waits_for_its_slowest_partition_shows_changes_and_counts_lat
     for (name, expected) in [(Some("b"), "update,b"), (None, "delete,b")] {
         set_shop(&site, 1, name);
         assert_eq!(line(), expected);
+    }
+}
+
+#[test]
+fn a_followed_window_without_a_grace_period_is_corrected() {
+    let (broker, site) = start(&[]);
+    site.apply(&[ORDERS]);
+    let mut events =
+        follow(&site, "SELECT count(*) AS n FROM TUMBLE(orders, INTERVAL '1' MINUTE) GROUP BY window_start");
+    for (second, change) in [(30, r#"insert{"n":1}"#), (600, r#"insert{"n":1}"#), (10, r#"update{"n":2}"#)] {
+        append(&broker, "orders", vec![(0, batch(Compression::None, [order(second)]))]);
+        expect(&mut events, &[change]);
     }
 }
 

@@ -49,7 +49,8 @@ fn queries_are_tested_without_a_broker_with_the_types_and_tables_of_their_direct
     assert_have(&results(&shell, "view", view, &samples[..1]), &["{n:4,me:ann${env:PATH}}"]);
 
     let sums = "[topic]\nname = 'sums'\nquery = '''\nSELECT s.name, sum(9 / o.n) AS total FROM TUMBLE(orders, INTERVAL '1' MINUTE) o\n\
-                JOIN shops FOR SYSTEM_TIME AS OF PROCTIME() s ON s.id = o.shop GROUP BY s.name, window_start'''";
+                JOIN shops FOR SYSTEM_TIME AS OF PROCTIME() s ON s.id = o.shop GROUP BY s.name, window_start'''\n\
+                [query]\ngrace = '1s'";
     let mut samples = vec![sample("shops", 900_000, r#"{"id":1,"name":"a"}"#)];
     samples.extend(
         [(1, good), (2, bad), (3, good), (70_000, good), (4, good)].map(|(time, it)| sample("orders", time, it)),

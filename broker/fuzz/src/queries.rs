@@ -3,6 +3,7 @@
 
 use millrace_sql::{Catalog, Place, Plan, Program, Request, Settings, Source, SqlError, Stage, parse_columns};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 const COLUMNS: &str = "id INT, name TEXT, price NUMERIC(9, 2), at TIMESTAMPTZ, items ROW<sku TEXT, n INT>[]";
 
@@ -30,11 +31,15 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     Catalog { sources: [("s".to_owned(), stream), ("t".to_owned(), table)].into(), ..Catalog::default() }
 });
 
-/// Plans a query for each kind of place.
-fn plans(text: &str) -> [Result<Plan, SqlError>; 3] {
+/// Plans a query for each kind of place, and for a topic also with a grace period.
+fn plans(text: &str) -> [Result<Plan, SqlError>; 4] {
     let attached = Place::Attached { topic: "s".to_owned(), stage: Stage::Produce };
-    [attached, Place::Topic, Place::AdHoc { follows: false }].map(|place| {
-        millrace_sql::plan(Request { text, place: &place, settings: &Settings::default(), catalog: &CATALOG })
+    let second = Some(Duration::from_secs(1));
+    let uses =
+        [(attached, None), (Place::Topic, None), (Place::Topic, second), (Place::AdHoc { follows: false }, None)];
+    uses.map(|(place, grace)| {
+        let settings = Settings { grace, ..Settings::default() };
+        millrace_sql::plan(Request { text, place: &place, settings: &settings, catalog: &CATALOG })
     })
 }
 

@@ -71,7 +71,7 @@ fn the_row_of_a_later_step_is_readable_and_goes_back_only_if_it_cannot_falsify_t
     let hourly = |result: &str| {
         let from = "TUMBLE(orders, at, INTERVAL '1' HOUR) GROUP BY shop, window_start";
         query(&format!("SELECT {result} FROM {from}"), SETS_ASIDE)
-            + "late = 'dead-letter'\n[columns]\norders = 'shop TEXT, n INT, at TIMESTAMPTZ'"
+            + "grace = '1s'\nidle-timeout = '1h'\nlate = 'dead-letter'\n[columns]\norders = 'shop TEXT, n INT, at TIMESTAMPTZ'"
     };
     let total = query("SELECT 12 / sum(n::int) AS n FROM orders", SETS_ASIDE);
     apply(&broker, &[("orders", ""), ("hourly-dead-letters", ""), ("total-dead-letters", ""), ("total", &total)]);
@@ -134,9 +134,9 @@ fn a_window_that_waits_for_the_open_window_of_another_query_is_listed_with_that_
         query("SELECT count(*) AS n FROM TUMBLE(orders, at, INTERVAL '1' HOUR) GROUP BY window_start", settings)
             + "[columns]\norders = 'at TIMESTAMPTZ'"
     };
-    let idle = "idle-timeout = '500ms'";
+    let idle = "grace = '1s'\nidle-timeout = '500ms'";
     let daily = query("SELECT sum(n) AS n FROM TUMBLE(hourly, INTERVAL '1' DAY) GROUP BY window_start", idle);
-    apply(&broker, &[("orders", ""), ("hourly", &hourly("")), ("daily", &daily)]);
+    apply(&broker, &[("orders", ""), ("hourly", &hourly("grace = '1s'\nidle-timeout = '1h'")), ("daily", &daily)]);
     produce(&broker, "orders", &[1, 5].map(|hour| json!({"at": format!("2013-01-01T0{hour}:00:00Z")})));
     let held = await_problem(broker.http(), "time-held", "topic daily, plugin group-1").to_string();
     has(&held, &["the query of hourly, which has open windows", "under [query] in the topic file of hourly"]);

@@ -46,6 +46,7 @@ GROUP BY a.name, window_start
 """
 [query]
 grace = "1m"
+idle-timeout = "1h"
 [columns]
 flights = "carrier TEXT, dep_delay INT"
 airlines = "carrier TEXT, name TEXT"
@@ -106,7 +107,7 @@ fn one_plan_refuses_the_wrong_queries_of_all_files_at_their_places() {
     let cases = [
         ("a", &*DELAYS.replace("avg(dep_", "avg(dpe_").replace('\n', "\r\n"), "4:55: topic.query: ", "`dep_delay`"),
         ("b", r#"query = "SELECT \"é\"\nFROM flihgts""#, "3:29: topic.query: ", "`flights`"),
-        ("c", &DELAYS.replace(" INT\"", " ITN\""), "11:36: columns.flights: ", "ITN"),
+        ("c", &DELAYS.replace(" INT\"", " ITN\""), "12:36: columns.flights: ", "ITN"),
         ("d", "query = 'SELECT count(*) FROM flights'\nconfig.'cleanup.policy' = 'delete'", "4: ", "must be compacted"),
         ("e", "query = 'SELECT * FROM e'", "3:24: ", "is the topic of the results"),
         ("f", &DELAYS.replace("grace = \"1m\"", "zone = 'Mars'"), "9: query.zone: ", "zone"),

@@ -117,7 +117,8 @@ impl Operator {
             AND b.at BETWEEN a.at + INTERVAL '1' MINUTE AND a.at + INTERVAL '1' HOUR";
         let twice = "SELECT count(*) AS n FROM (SELECT delay FROM flights UNION ALL SELECT delay FROM flights)";
         let daily = "SELECT sum(n) AS n FROM TUMBLE(hourly, INTERVAL '1' DAY) GROUP BY window_start";
-        let idle = "upstream-idle = '200ms'";
+        // Only records may close the windows.
+        let idle = "grace = '1s'\nupstream-idle = '200ms'\nidle-timeout = '1h'";
         self.apply(&[
             ("hourly-dead-letters", "config.'retention.ms' = -1"),
             ("hourly", &(query(&hourly, &format!("{idle}\nlate = 'dead-letter'")) + COLUMNS)),

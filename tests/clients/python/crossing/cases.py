@@ -16,8 +16,6 @@ from . import sources
 from .sources import Source
 
 MOST_ROWS = 500
-# The default of `grace`.
-GRACE = "INTERVAL 1 SECOND"
 RESULTS = "k, g, v, CAST(d AS DECIMAL(38, 2)) AS d, t"
 RESULT_COLUMNS = "k TEXT, g BIGINT, v BIGINT, d DECIMAL(38, 2), t TIMESTAMPTZ"
 # What is compared of a table, and of DuckDB's result. A column keeps the name that its field had in the table's first record.
@@ -121,29 +119,23 @@ class Case:
         sources.delay_records(self.rng, source.changes)
         text = f"SELECT {ALL} FROM {{}} QUALIFY row_number() OVER (PARTITION BY id ORDER BY t) = 1"
         ours, theirs = text.format(f'"{source.name}"'), text.format(self.load(source))
-        return query.define("deduplication", ours, theirs, appends=True)
+        return query.define("deduplication", ours, theirs, appends=False)
 
     def lag(self, query: Query) -> Relation:
-        """Each key is in order, but some are far behind the others. No record follows the last ones."""
-        source, delays = self.new_source("stream"), [self.rng.choice([0, 0, 5000, 70_000]) for _ in range(8)]
-        for change in source.changes:
-            change.partition = change.row["id"] % source.partitions
-            change.arrival += delays[change.row["id"]]
+        source = self.new_source("stream")
+        sources.delay_records(self.rng, source.changes)
         text = "SELECT k, g, lag(v) OVER (PARTITION BY id ORDER BY t) AS v, d, t FROM {}"
-        return query.define("lag", text.format(f'"{source.name}"'), text.format(self.load(source)), appends=True)
+        return query.define("lag", text.format(f'"{source.name}"'), text.format(self.load(source)), appends=False)
 
     def window(self, query: Query) -> Relation:
-        """A record whose window has closed is left out. The last record closes all windows, and its own stays open."""
-        source, size = self.new_source("stream", partitions=1), self.rng.choice([2, 5, 20])
+        source, size = self.new_source("stream"), self.rng.choice([2, 5, 20])
         sources.delay_records(self.rng, source.changes)
-        source.changes.append(dataclasses.replace(source.changes[0], time=sources.BEGIN + 600_000, arrival=10**6))
         results = "k, count(*) AS g, max(v) AS v, sum(d) AS d, window_end AS t"
         ours = f"SELECT {results} FROM TUMBLE(\"{source.name}\", t, INTERVAL '{size}' SECOND)"
         end = f"epoch_ms((epoch_ms(t) // {size * 1000} + 1) * {size * 1000})"
-        rows = f"SELECT *, {end} AS window_end, max(t) OVER (ORDER BY seq) AS clock, max(t) OVER () AS final"
-        theirs = f"SELECT {results} FROM ({rows} FROM {self.load(source)})"
-        theirs += f" WHERE clock < window_end + {GRACE} AND window_end + {GRACE} <= final GROUP BY k, window_end"
-        return query.define("window", f"{ours} GROUP BY k, window_start, window_end", theirs, appends=True)
+        theirs = f"SELECT {results} FROM (SELECT *, {end} AS window_end FROM {self.load(source)})"
+        theirs += " GROUP BY k, window_end"
+        return query.define("window", f"{ours} GROUP BY k, window_start, window_end", theirs, appends=False)
 
     def source(self, query: Query, kind: str) -> Relation:
         if kind == "table":
@@ -162,12 +154,6 @@ class Case:
         text = "WITH " + ",\n".join(query.ours) + f"\nSELECT {RESULTS} FROM {relation}"
         columns = "".join(f'{topic} = "{columns}"\n' for topic, columns in self.declared.items())
         self.add(keys=f"query = '''\n{text}\n'''\n", tables=f"[columns]\n{columns}" if columns else "")
-        # The results of a window look up the present row of a table, and only a backlog determines which that is.
-        if {"window", "regular join"} <= set(query.kinds):
-            self.is_live = False
-            # Even then, the newest rows of these reach the table of an earlier query only after a pause.
-            if {"lag", "deduplication"} & set(self.kinds):
-                raise UnfitError
         self.kinds += ["query", *(it for it in query.kinds if it != "rows")]
         self.declared, self.table_settings = {}, ""
 
@@ -244,7 +230,7 @@ class Case:
 
 
 class UnfitError(Exception):
-    """A relation has no rows or too many, or they are not determined."""
+    """A relation has no rows or too many."""
 
 
 def generate(seed: int) -> Case:
