@@ -6,6 +6,8 @@
 mod extreme;
 mod interval;
 mod join;
+mod over;
+mod sessions;
 mod sorted;
 mod time;
 
@@ -15,6 +17,7 @@ use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
 pub(crate) use extreme::replace_joins_with_extremes;
 use millrace_model::IntoOrdered as _;
+use sessions::fuse_with_sessions;
 use sql_expr::plan::{OverCall, SortKey};
 use sql_expr::{Comparison, Expr, Type, Value};
 use std::rc::Rc;
@@ -108,9 +111,7 @@ impl Planner<'_> {
                 };
                 return self.choose_sorted(keyed, (order, calls, limit), reason);
             }
-            KeyedKind::Sessions(window, _) => {
-                keyed.clock = Some(self.require_clock(&mut keyed.input, window.time, "SESSION", keyed.span)?);
-            }
+            KeyedKind::Sessions(window, _) => return self.choose_sessions(keyed, &window),
             KeyedKind::Extreme(_)
             | KeyedKind::Collect
             | KeyedKind::Upsert
@@ -212,39 +213,6 @@ impl Planner<'_> {
             key.column = node.compute(value, None, &mut self.columns);
         }
     }
-
-    /// Chooses for functions with `OVER`. If they can, they take the rows of each key in the order of time, and keep none.
-    fn choose_over(
-        &mut self,
-        mut keyed: Keyed,
-        mut order: Vec<SortKey>,
-        calls: Vec<(Id, OverCall)>,
-    ) -> Result<Node, SqlError> {
-        let is_rank = matches!(keyed.kind, KeyedKind::Rank { .. });
-        let obstacle = self.obstacle_to_running(&keyed.input, &order, &calls);
-        let Some(first) = order.first().copied().filter(|_| obstacle.is_none()) else {
-            let reason =
-                if is_rank { "it has no limit such as QUALIFY rn <= 10" } else { obstacle.unwrap_or_default() };
-            return self.choose_sorted(keyed, (order, calls, None), reason);
-        };
-        let time = self.time_column(&mut keyed.input, self.columns.typed(first.column), keyed.span)?;
-        match self.clock(&mut keyed.input, time) {
-            Ok(clock) => keyed.clock = Some(clock),
-            Err(reason) => return self.choose_sorted(keyed, (order, calls, None), reason),
-        }
-        if is_rank && self.columns[first.column].ty == Type::Any {
-            let name = &self.columns[first.column].name;
-            let advice = "add a limit such as QUALIFY rn <= 10, or cast it";
-            self.warn(keyed.span, format!("ROW_NUMBER without a limit takes `{name}` for a time; {advice}"));
-        }
-        // The clock orders the rows by the first key. The other keys only order rows with the same time.
-        order.remove(0);
-        order.extend(tie_breaker(&keyed.input, first));
-        self.use_sort_values(&mut keyed.input, &mut order);
-        let keeps_first = matches!(keyed.kind, KeyedKind::Rank { limit: Some(1), .. });
-        keyed.kind = KeyedKind::Over { order, calls, keeps_first };
-        Ok(with_traits(keyed.input.traits.clone(), keyed))
-    }
 }
 
 /// Returns the traits of an operator with one result for each `key`. It updates that result unless it has a clock.
@@ -260,25 +228,4 @@ fn with_traits(traits: Traits, keyed: Keyed) -> Node {
 pub(crate) fn tie_breaker(input: &Node, time: SortKey) -> Option<SortKey> {
     let Core::Scan(scan) = &input.core else { return None };
     Some(SortKey { column: scan.offset, ..time })
-}
-
-/// Lets the sessions before an aggregate compute its calls, so that they need not keep rows. Returns true if they can.
-fn fuse_with_sessions(aggregate: &mut Keyed) -> bool {
-    let (KeyedKind::Aggregate(calls), Core::Keyed(sessions)) = (&aggregate.kind, &mut aggregate.input.core) else {
-        return false;
-    };
-    let KeyedKind::Sessions(window, fused @ None) = &mut sessions.kind else { return false };
-    let is_window_time = |op: &Op| matches!(op, Op::Compute(id, _) if *id == window.last);
-    let can_move = |op: &Op| matches!(op, Op::Compute(..)) && !op.uses().into_iter().any(|id| window.has(id));
-    // Each group must be one session, and nothing before the calls may read its bounds, which are known only at its
-    // end.
-    let can_fuse = window.follows_from(&aggregate.keys)
-        && aggregate.keys.iter().all(|key| window.has(*key) || sessions.keys.contains(key))
-        && calls.iter().all(|(_, call)| !call.is_distinct && !call.argument.is_some_and(|id| window.has(id)))
-        && aggregate.input.ops.iter().all(|op| is_window_time(op) || can_move(op));
-    if can_fuse {
-        sessions.input.ops.extend(aggregate.input.ops.extract_if(.., |op| !is_window_time(op)));
-        *fused = Some(calls.clone());
-    }
-    can_fuse
 }
