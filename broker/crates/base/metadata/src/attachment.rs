@@ -305,6 +305,12 @@ pub struct TimeOptions {
     /// Whether late records are written to the dead-letter topic (`late = "dead-letter"`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_late: bool,
+    /// Whether they are dropped (`late = "drop"`). With neither option, they go to the [automatic topic](Follow::late_topic).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drops_late: bool,
+    /// Whether it is a step of a query that holds its entries above a floor.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_floor: bool,
     /// The time without records after which the windows of a partition are closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,
@@ -320,6 +326,17 @@ impl TimeOptions {
     /// Returns true if no option is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns the value of the key `late` in its file.
+    pub const fn late_policy(&self) -> Option<&'static str> {
+        if self.keeps_late {
+            Some("dead-letter")
+        } else if self.drops_late {
+            Some("drop")
+        } else {
+            None
+        }
     }
 }
 

@@ -5,8 +5,8 @@
 //! also hold for the defaults that the topic inherits from the brokers, and for stored configs that exceed them.
 
 use crate::names::{
-    AUDIT_TOPIC, CHANGELOGS, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, PLUGIN_LOGS, REPARTITION_PREFIX,
-    SHARE_GROUP_STATE, TRANSACTION_STATE,
+    AUDIT_TOPIC, CHANGELOGS, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, LATE_RECORDS, PLUGIN_LOGS,
+    REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
 use crate::{ApplyError, ConnectorKind, ContentHash, Image, Settings, TargetState, Topic};
 use ConfigLimit::{AtLeast, Exactly};
@@ -37,6 +37,8 @@ pub enum InternalTopic {
     QueryTable,
     /// `__redrive.TOPIC.NAME.HASH`
     Inbox,
+    /// `__late.TOPIC.NAME`
+    LateRecords,
 }
 
 /// The values of a config with which an internal topic works.
@@ -135,6 +137,7 @@ impl InternalTopic {
             _ if crate::is_query_table(name) => Self::QueryTable,
             _ if name.starts_with(REPARTITION_PREFIX) => Self::Repartition,
             _ if name.starts_with(INBOXES) => Self::Inbox,
+            _ if name.starts_with(LATE_RECORDS) => Self::LateRecords,
             _ => return None,
         })
     }
@@ -183,6 +186,9 @@ impl InternalTopic {
                 ("max.message.bytes", AtLeast(64 << 20)),
                 ("segment.bytes", AtLeast(128 << 20)),
             ],
+            Self::LateRecords => {
+                &[NOT_COMPACTED, ("max.message.bytes", AtLeast(64 << 20)), ("segment.bytes", AtLeast(128 << 20))]
+            }
         };
         own.iter().copied().chain(OF_ALL)
     }
@@ -200,6 +206,7 @@ impl InternalTopic {
             Self::Repartition => "the records between two plugins",
             Self::QueryTable => "a table of a query",
             Self::Inbox => "the records of a redrive",
+            Self::LateRecords => "late records",
         };
         format!("{name} is an internal topic with {content}, so {reason}")
     }
@@ -278,6 +285,8 @@ impl Image {
                 .any(|topic| self.reads_inbox(topic, name))
                 .then(|| " while its reader runs; first pause the plugin, or stop the sink".to_owned()),
             InternalTopic::Changelog | InternalTopic::Repartition | InternalTopic::QueryTable => None,
+            // The next late record creates it again.
+            InternalTopic::LateRecords => None,
         }
     }
 

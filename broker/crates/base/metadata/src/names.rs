@@ -21,6 +21,8 @@ pub const CONNECTOR_OFFSETS: &str = "__connector_offsets";
 pub(crate) const CHANGELOGS: &str = "__state.";
 /// The names of the topics with the dead letters that were given back to a plugin or a sink begin with this.
 pub const INBOXES: &str = "__redrive.";
+/// The names of the topics that get the late records of a plugin or a query by default begin with this.
+pub(crate) const LATE_RECORDS: &str = "__late.";
 /// The names of the consumer groups and transactional ids of redrives begin with this.
 const REDRIVES: &str = "millrace-redrive/";
 

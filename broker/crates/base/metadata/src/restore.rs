@@ -209,7 +209,13 @@ impl Image {
     /// Returns false for the internal topics that get their replicas from a config or from another topic.
     fn has_own_factor(&self, topic: &Topic) -> bool {
         match InternalTopic::of(&topic.name) {
-            None | Some(InternalTopic::Repartition | InternalTopic::QueryTable | InternalTopic::Inbox) => true,
+            None
+            | Some(
+                InternalTopic::Repartition
+                | InternalTopic::QueryTable
+                | InternalTopic::Inbox
+                | InternalTopic::LateRecords,
+            ) => true,
             Some(InternalTopic::Changelog) => self.source_of_changelog(topic).is_none(),
             Some(_) => false,
         }

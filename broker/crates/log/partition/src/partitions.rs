@@ -472,6 +472,7 @@ impl LocalPartitions {
         let least = u32::try_from(image.min_insync_replicas(topic)).unwrap_or(u32::MAX);
         settings.min_insync_replicas = settings.min_insync_replicas.max(least);
         settings.adapt_syncs(topic, &self.keys.load(), self.has_synced_topic.load(Ordering::Relaxed));
+        table.limit_retention(topic, &mut settings);
         let is_read_replica = topic.replica_of().is_some();
         if is_read_replica {
             adapt_to_read_replica(&mut settings);

@@ -143,7 +143,7 @@ pub struct StepState {
 impl StepState {
     /// Returns true if the results depend on the stream time at which the rows arrive.
     pub const fn depends_on_time(&self) -> bool {
-        self.uses_time || matches!(self.bound, StateBound::Expiry(_))
+        self.uses_time || matches!(self.bound, StateBound::Expiry(_) | StateBound::Floor)
     }
 }
 
@@ -154,6 +154,8 @@ pub enum StateBound {
     Window(String),
     /// The query's expiry.
     Expiry(Duration),
+    /// Its floor: the entries with the earliest times are freed when it is full.
+    Floor,
     /// It has no entries.
     Empty,
     /// Only the limit on its size.

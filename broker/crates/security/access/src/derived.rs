@@ -79,7 +79,8 @@ mod tests {
     use millrace_metadata::{Command, MetadataVersion};
     use std::sync::Arc;
 
-    const OF_ORDERS: [&str; 4] = [
+    const OF_ORDERS: [&str; 5] = [
+        "__late.shop.orders.count",
         "__state.shop.orders.count",
         "__repartition.shop.orders.set-key",
         "__state.__repartition.shop.orders.set-key.count",

@@ -10,7 +10,8 @@
 
 use millrace_connector_config::{ConnectorSettings, Topics};
 use millrace_metadata::{
-    Attachment, Connector, ConnectorKind, INBOXES, Image, NAME_IN_INBOX, Relation, topic_of_changelog, topic_of_file,
+    Attachment, Connector, ConnectorKind, INBOXES, Image, LateSender, NAME_IN_INBOX, Relation, topic_of_changelog,
+    topic_of_file,
 };
 use std::collections::BTreeSet;
 
@@ -52,6 +53,9 @@ pub fn origins(image: &Image, holder: RecordHolder<'_>) -> BTreeSet<String> {
             next.extend(parents.iter().flat_map(|parent| image.linked(&Relation::SourceOf((*parent).to_owned()))));
             let views = parents.iter().filter(|it| !image.linked(&Relation::SourceOf((**it).to_owned())).is_empty());
             next.extend(views.flat_map(|view| image.linked(&Relation::TableOf((*view).to_owned()))));
+        }
+        if let Some(sender) = LateSender::of(&name) {
+            next.extend(image.read_by_file(sender.topic));
         }
         next.extend(parents.into_iter().map(str::to_owned));
         next.extend(image.linked(&Relation::CopiedInto(name)));
@@ -96,6 +100,9 @@ fn inputs(image: &Image, holder: RecordHolder<'_>) -> Vec<String> {
 
 /// Returns the topic after which the broker has named one of its own, or nothing for any other topic. The name of an inbox can fit several.
 pub(crate) fn parents<'a>(image: &'a Image, name: &'a str) -> Vec<&'a str> {
+    if let Some(sender) = LateSender::of(name) {
+        return vec![sender.topic];
+    }
     let Some(rest) = name.strip_prefix(INBOXES) else {
         return Vec::from_iter(topic_of_changelog(name).or(Some(topic_of_file(name)).filter(|file| *file != name)));
     };

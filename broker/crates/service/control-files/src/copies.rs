@@ -89,6 +89,7 @@ impl Search<'_> {
             Some(_) if is_time_log(&topic.name) => return,
             Some(InternalTopic::Changelog) => CopyKind::State,
             Some(InternalTopic::PluginLogs) => CopyKind::PluginLogs,
+            Some(InternalTopic::LateRecords) => CopyKind::DeadLetters,
             Some(_) => CopyKind::InternalTopic,
             None => kind,
         };
@@ -193,7 +194,9 @@ fn copies_by_look_up(image: &Image, table: &Topic) -> BTreeSet<String> {
         let readers = topic.followers().filter(|(it, _)| it.lookup_table().is_some_and(|it| it.topic == table.name));
         for step in readers.flat_map(|(_, reader)| topic.chain_of(&reader.name)) {
             let with_state = step.follow.iter().filter(|follow| follow.state_bytes.is_some());
-            copies.extend(step.outputs.iter().cloned().chain(with_state.map(|follow| follow.changelog(&topic.name))));
+            copies.extend(step.outputs.iter().cloned());
+            copies
+                .extend(with_state.flat_map(|follow| [follow.changelog(&topic.name), follow.late_topic(&topic.name)]));
             // A redriven result of an earlier step can have a row that was looked up.
             copies.extend(step.follow.iter().map(|follow| inbox_name(&topic.name, &follow.group(&topic.name))));
         }
@@ -201,12 +204,13 @@ fn copies_by_look_up(image: &Image, table: &Topic) -> BTreeSet<String> {
     copies
 }
 
-/// Returns the copies of a topic that are behind a look-up, or behind a plugin that may not pass on a deletion.
+/// Returns the copies of a topic that are behind a look-up, or behind a step that may not pass on a deletion.
 fn unreached(image: &Image, source: &Topic) -> BTreeSet<String> {
-    // A query and a join of tables retract their results, and a feed runs no plugin.
+    // A query and a join of tables retract their results, and a feed runs no plugin. But a step with a floor keeps old
+    // versions of rows, and does not correct the results behind its floor.
     let deletes = |(plugin, follow): &(&Attachment, &Follow)| {
         (plugin.has(Property::KeepsKeys) && !plugin.has(Property::DropsDeletions))
-            || follow.query.is_some()
+            || (follow.query.is_some() && !follow.time.has_floor)
             || follow.feed.is_some()
             || plugin.has(Property::JoinsTables)
     };
@@ -234,7 +238,8 @@ fn can_hide_rows(topic: &Topic) -> bool {
 /// Returns the time after which a log has no deleted row, and the reason for it.
 fn time_of_log(topic: &Topic, settings: &TopicSettings, rules: TableRules) -> (Option<Duration>, &'static str) {
     let deadline = rules.deadline(settings);
-    let is_trimmed = InternalTopic::of(&topic.name) == Some(InternalTopic::Repartition);
+    let is_trimmed =
+        matches!(InternalTopic::of(&topic.name), Some(InternalTopic::Repartition | InternalTopic::LateRecords));
     let by_deadline = deadline.filter(|_| settings.compact || is_trimmed).map(|it| it + settings.min_compaction_lag);
     let until_closed = deadline.unwrap_or(Duration::MAX).min(settings.segment_age);
     let by_retention = settings.retention.filter(|_| settings.delete).map(|it| it.saturating_add(until_closed));

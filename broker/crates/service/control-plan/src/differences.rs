@@ -233,7 +233,7 @@ const PARTS: [(&str, PartOf); 24] = [
     (".rate", |one| one.follow.as_ref()?.rate.map(Into::into)),
     (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
     (".retract", |one| one.follow.as_ref()?.retracts.then_some(true.into())),
-    (".late", |one| one.follow.as_ref()?.time.keeps_late.then_some("dead-letter".into())),
+    (".late", |one| one.follow.as_ref()?.time.late_policy().map(Into::into)),
     (".idle-timeout", |one| Some(format!("{}ms", one.follow.as_ref()?.time.idle_timeout_ms?).into())),
     (".upstream-idle", |one| Some(format!("{}ms", one.follow.as_ref()?.time.upstream_idle_ms?).into())),
     (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),

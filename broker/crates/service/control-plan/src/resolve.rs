@@ -99,6 +99,10 @@ pub fn resolved(
     }
     let mut attachment = attachment(name, plugin, reference);
     attachment.inherit_routed_outputs(present);
+    // Until all nodes know this option, late records are dropped without it.
+    if let Some(follow) = attachment.follow.as_mut().filter(|_| !image.has_late_topics()) {
+        follow.time.drops_late = false;
+    }
     if millrace_secrets::is_query_step(&attachment.config) {
         return Ok((attachment, register));
     }

@@ -135,7 +135,7 @@ fn write_follow(file: &mut ExportedFile, follow: &Follow) {
     file.set("from", from);
     file.set("state", follow.state_bytes.map(exact_bytes));
     file.set("standby", follow.standby.then_some(true));
-    file.set("late", follow.time.keeps_late.then_some("dead-letter"));
+    file.set("late", follow.time.late_policy());
     file.set("idle-timeout", follow.time.idle_timeout_ms.map(exact_period));
     file.set("upstream-idle", follow.time.upstream_idle_ms.map(exact_period));
     file.set("retract", follow.retracts.then_some(true));

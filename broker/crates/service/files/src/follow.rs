@@ -15,7 +15,7 @@
 //! inputs = ["payments"]                # further topics that an aggregate reads; or broadcast = ["rates"]
 //! partitions = 6                       # of the topic that the broker puts before an aggregate
 //! standby = true                       # followers keep a copy of the state
-//! late = "dead-letter"                 # for windows; or "drop"
+//! late = "dead-letter"                 # in place of the automatic topic; or "drop"
 //! idle-timeout = "1m"                  # closes the windows of a partition without records
 //! upstream-idle = "2s"                 # how long an upstream partition without records holds the time
 //! retract = true                       # tombstones for the outputs that do not get a record
@@ -234,8 +234,13 @@ pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
     }
     let ms = |text: &str| units::duration(text).map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let idle = |key| section.quantity(key, ms, ["100ms", "365d"]).map(|idle| idle.value);
-    let keeps_late = late.as_deref() == Some("dead-letter");
-    TimeOptions { keeps_late, idle_timeout_ms: idle("idle-timeout"), upstream_idle_ms: idle("upstream-idle") }
+    TimeOptions {
+        keeps_late: late.as_deref() == Some("dead-letter"),
+        drops_late: late.as_deref() == Some("drop"),
+        has_floor: false,
+        idle_timeout_ms: idle("idle-timeout"),
+        upstream_idle_ms: idle("upstream-idle"),
+    }
 }
 
 /// A text that names no record at which a plugin can begin.

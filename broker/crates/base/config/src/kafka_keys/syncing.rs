@@ -26,7 +26,7 @@ impl TopicSettings {
             }
             // These copy `flush.messages` from their source. But they are committed together with offsets and outputs, which
             // are synced even if the source is not.
-            Some(Changelog | Repartition | QueryTable | Inbox) => {
+            Some(Changelog | Repartition | QueryTable | Inbox | LateRecords) => {
                 self.syncs_when_alone = broker.get(BROKER_FLUSH_MESSAGES).is_none();
             }
             Some(PluginLogs | Audit) | None => {}

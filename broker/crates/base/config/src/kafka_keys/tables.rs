@@ -31,15 +31,26 @@ impl TableRules {
     pub fn deadline(self, settings: &TopicSettings) -> Option<Duration> {
         self.inherited_deadline.into_iter().chain(settings.max_compaction_lag.filter(|_| settings.compact)).min()
     }
+
+    /// Shortens the retention of late records, so that they meet the deadline. No tombstone deletes them, and their
+    /// segment stays open for half of that time.
+    pub fn limit_retention(self, topic: &Topic, settings: &mut TopicSettings) {
+        if let Some(deadline) = self.inherited_deadline
+            && InternalTopic::of(&topic.name) == Some(InternalTopic::LateRecords)
+        {
+            settings.retention = Some(settings.retention.unwrap_or(Duration::MAX).min(deadline / 2));
+        }
+    }
 }
 
-/// Returns the names of the topics into which the broker copies the records of a topic, without dead letters. Some may
-/// not exist yet.
+/// Returns the names of the topics into which the broker copies the records of a topic, without the dead-letter topics
+/// that people have named. Some may not exist yet.
 pub fn copies_of(topic: &Topic) -> BTreeSet<String> {
     let mut copies = BTreeSet::new();
     for (attachment, follow) in topic.followers() {
         copies.extend(attachment.outputs.iter().cloned());
         copies.extend(follow.state_bytes.map(|_| follow.changelog(&topic.name)));
+        copies.extend(follow.state_bytes.map(|_| follow.late_topic(&topic.name)));
         copies.insert(inbox_name(&topic.name, &follow.group(&topic.name)));
     }
     copies

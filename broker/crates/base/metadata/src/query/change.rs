@@ -5,8 +5,8 @@ use super::{Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, 
 use crate::dependents::HOW_TO_OVERRIDE;
 use crate::migration::{Rule, migrate_query};
 use crate::{
-    ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, MAX_TOPIC_NAME, NewTopic,
-    Placement, Response, Stage, StartAt, Topic,
+    ApplyError, ContentHash, DependentPart, FollowAction, INBOXES, Image, InternalTopic, LateSender, MAX_TOPIC_NAME,
+    NewTopic, Placement, Response, Stage, StartAt, Topic,
 };
 use millrace_model::{IntoOrdered as _, Message, TopicId, message};
 use std::collections::BTreeSet;
@@ -81,6 +81,12 @@ impl Image {
         }
         self.keep_links(self.links_of_topic(&before), &self.links_of_topic(&topic));
         self.derive_steps(&topic.name, before.build.as_ref(), topic.build.as_ref());
+        // A build from a later start may not read the records that were late.
+        let reads_all_again = |build: &QueryBuild| build.number == self.index && build.start == StartAt::Beginning;
+        if before.build.is_some() && topic.build.as_ref().is_none_or(reads_all_again) {
+            let sender = LateSender::query(&topic.name);
+            self.discard_late_records(sender.topic, Some(sender.name));
+        }
         self.put_topic(Arc::new(topic));
         Ok(Response::Done)
     }

@@ -17,11 +17,17 @@ pub(super) struct QueryRole {
     pub sets_time: bool,
     /// Whether it writes to the merged topic of another task.
     pub feeds_task: bool,
+    /// Whether its state has a floor.
+    pub has_floor: bool,
 }
 
 impl QueryRole {
     pub fn of(chain: &Chain) -> Option<Self> {
-        Some(Self { sets_time: chain.main.attachment.query_mark()?.sets_time, feeds_task: chain.writes_merged_topic() })
+        Some(Self {
+            sets_time: chain.main.attachment.query_mark()?.sets_time,
+            feeds_task: chain.writes_merged_topic(),
+            has_floor: chain.main.follow.time.has_floor,
+        })
     }
 
     /// Returns the progress with the time as far as which readers may advance. That does not wait for a result.
@@ -37,8 +43,13 @@ impl QueryRole {
 
 impl Timekeeper {
     /// Returns true for a step of a query that needs no order but that of each writer, so that its records never wait.
+    ///
+    /// A step with a floor reads a backlog in the order of time. The floor follows the slowest partition, so the rows of
+    /// one that is read ahead would fill the state.
     pub(super) const fn ignores_time(&self) -> bool {
-        self.query.is_some() && self.ordering.is_any_order && self.ordering.delay.is_none()
+        matches!(self.query, Some(QueryRole { has_floor: false, .. }))
+            && self.ordering.is_any_order
+            && self.ordering.delay.is_none()
     }
 
     /// Returns what gives the stamps of the results at an offset their times, if the task belongs to a query.

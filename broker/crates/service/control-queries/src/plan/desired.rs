@@ -82,7 +82,7 @@ fn query_time(plan: &Plan, written: &TopicQuery, state_id: &str) -> Option<Query
     if !states.any(StepState::depends_on_time) {
         return None;
     }
-    let TimeOptions { idle_timeout_ms, upstream_idle_ms, keeps_late: _ } = written.plugin.follow.as_ref()?.time;
+    let TimeOptions { idle_timeout_ms, upstream_idle_ms, .. } = written.plugin.follow.as_ref()?.time;
     let upstream_idle_ms = upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let grace_ms = written.grace.map_or(0, millis);

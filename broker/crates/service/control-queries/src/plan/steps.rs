@@ -92,6 +92,9 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         state: options.state.clone().filter(|_| step.state.is_some()),
         standby: options.standby && step.state.is_some(),
         time: match &step.state {
+            Some(StepState { bound: StateBound::Floor, .. }) => {
+                TimeOptions { has_floor: true, idle_timeout_ms: None, ..options.time }
+            }
             Some(state) if state.holds_rows => {
                 TimeOptions { idle_timeout_ms: Some(pause_that_ends_a_wait(step, options.time)), ..options.time }
             }
@@ -137,6 +140,7 @@ pub fn describe_steps(plan: &Plan) -> Vec<QueryStep> {
             "{content}; bounded by an expiry of {}",
             exact_period(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))
         ),
+        StateBound::Floor => format!("{content}; the earliest are freed when the state is full"),
         StateBound::Empty => "empty".to_owned(),
         StateBound::Size => format!("{content}; bounded only by the limit on its size"),
     };

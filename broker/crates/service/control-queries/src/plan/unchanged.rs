@@ -26,12 +26,17 @@ pub(super) fn with_stored_steps(running: &Query, wanted: &DesiredQuery) -> Optio
     // Each stored step takes its limits and its place in the file from a new one that runs the same function, or none.
     let planned: Vec<_> = new.steps.iter().zip(wanted.plugins.iter().zip(wanted.query.attachments())).collect();
     let state_bytes = wanted.query.attachments().find_map(|step| step.follow.as_ref()?.state_bytes);
+    // The stored steps can lack this option although their file has it.
+    let drops_late = wanted.query.attachments().flat_map(|step| &step.follow).any(|follow| follow.time.drops_late);
     let mut query = running.clone();
     let mut plugins = Vec::new();
     for (position, step) in query.tasks.iter_mut().flat_map(|task| &mut task.steps).enumerate() {
         let function = stored.steps.get(position)?;
         let (_, (plugin, model)) = planned.iter().find(|(called, _)| *called == function)?;
         step.attachment = with_limits_of(model, &step.attachment, function.as_ref(), state_bytes)?;
+        if let Some(follow) = step.attachment.follow.as_mut().filter(|follow| follow.state_bytes.is_some()) {
+            follow.time.drops_late = drops_late;
+        }
         plugins.push((*plugin).clone());
     }
     if stored.keys != new.keys {
