@@ -4,7 +4,7 @@
 //! - A retraction takes the same way as the insertion of its row, so it never arrives first.
 //! - The results depend on the records and their order, but not on how they are divided into batches. With
 //!   mini-batches, that holds only for the final rows.
-//! - An instance keeps nothing between two records but memory to use again.
+//! - An instance keeps nothing between two records but memory to use again, and a hint for mini-batches.
 
 #[cfg(any(target_arch = "wasm32", test))]
 mod allocator;

@@ -1,14 +1,20 @@
 //! Puts the new rows of one key into one internal record. The next step then reads and writes the state of that key once
 //! for all of them, and updates its result once.
 //!
-//! A fault policy applies to whole records, so a row on which the next step could fail keeps a record of its own.
+//! A fault policy applies to whole records, so a row on which the next step could fail keeps a record of its own. So
+//! does a row that may be behind the floor, because a dead letter names only one record of the source.
 
 use crate::output::{self, Inherited, Written};
 use crate::rows::{self, FORMAT};
+use millrace::Batch;
 use sql_expr::{Value, codec};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 const MOST_ROWS: u32 = 512;
 const MOST_BYTES: usize = 64 << 10;
+/// The time by which a floor stays behind the stream time.
+const FLOOR_LAG: i64 = 15 * 60_000;
 
 /// The records that can take further rows.
 pub struct MiniBatch<'a> {
@@ -48,6 +54,39 @@ impl<'a> MiniBatch<'a> {
         }
         let record = output::internal(self.port, Some(Some(self.key.clone())), (row, true), Inherited::Nothing);
         output::push(Written { timestamp, ..record }, out);
+    }
+}
+
+/// The latest time that this instance has seen in each partition. It decides only which rows share a record, so no
+/// result depends on it.
+#[derive(Default)]
+pub struct Stragglers(RefCell<BTreeMap<i32, i64>>);
+
+/// The latest time of one partition.
+#[derive(Clone, Copy)]
+pub struct LatestTime {
+    partition: i32,
+    time: i64,
+}
+
+impl Stragglers {
+    /// Returns the latest time before a batch.
+    pub fn latest_time(&self, batch: &Batch) -> LatestTime {
+        let partition = batch.records().next().and_then(|first| first.origin()).map_or(0, |origin| origin.partition);
+        LatestTime { partition, time: self.0.borrow().get(&partition).copied().unwrap_or(0) }
+    }
+
+    pub fn remember(&self, latest: LatestTime) {
+        self.0.borrow_mut().insert(latest.partition, latest.time);
+    }
+}
+
+impl LatestTime {
+    /// Notes the time of a row and the timestamp of its record. Returns true if the row may be behind the floor.
+    pub fn is_straggler(&mut self, time: i64, timestamp: i64) -> bool {
+        // A wrong time in a field must not make stragglers of all later rows.
+        self.time = self.time.max(time.min(timestamp));
+        time < self.time - FLOOR_LAG
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{Direction, Expr};
 use serde::{Deserialize, Serialize};
 pub use stateful::{
     Aggregate, AggregateCall, Bound, Extreme, Frame, Interval, Join, JoinKind, Over, OverCall, Rank, Sessions, Sorted,
-    Stateful, TemporalJoin,
+    Stateful, TemporalJoin, UpdatedExtreme,
 };
 
 /// The header with the order-preserving bytes of [`Results::order`].

@@ -35,6 +35,8 @@ pub enum Stateful {
     Sorted(Sorted),
     /// The rows of each window that have its largest or its smallest value.
     Extreme(Extreme),
+    /// The same rows so far, for windows that never close.
+    UpdatedExtreme(UpdatedExtreme),
     /// Yields its rows as they are. It begins a task that needs no other state.
     Pass,
     /// Gathers all rows of each key for a table, which has them without the key.
@@ -80,6 +82,9 @@ pub struct Aggregate {
     pub retracts: bool,
     /// The key column with the end of a window. A group then has one result, when it closes. Otherwise each row updates it.
     pub window_end: Option<usize>,
+    /// The key column with the end of a window that never closes. Its groups are freed when the floor has passed that end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<usize>,
     /// Whether a group without a window has only its last result. The stream time must be 0 until the input has ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_for_end: bool,
@@ -200,6 +205,9 @@ pub struct Rank {
     pub retracts: bool,
     /// The key column with the end of a window, as for [`Aggregate`].
     pub window_end: Option<usize>,
+    /// As for [`Aggregate`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<usize>,
 }
 
 /// Yields the rows of each key that are first in an order, however many they are, when their window closes.
@@ -211,6 +219,21 @@ pub struct Extreme {
     pub order: SortKey,
     /// The key column with the end of the window.
     pub window_end: usize,
+}
+
+/// Yields the rows of each key that are first in an order, and retracts them when another row comes before them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdatedExtreme {
+    /// The number of key columns.
+    pub keys: usize,
+    /// The order.
+    pub order: SortKey,
+    /// The key column with the end of the window, as for [`Aggregate`].
+    pub held_by: usize,
+    /// Whether the input has retractions.
+    pub retracts: bool,
+    /// Whether a retraction can make later rows the first ones, so that it must keep all rows.
+    pub can_recede: bool,
 }
 
 /// Appends a column for each call, once no earlier row can arrive. A result has its time as its timestamp.

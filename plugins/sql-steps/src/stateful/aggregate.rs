@@ -4,6 +4,7 @@
 //! a call that is distinct or that must find the next extreme has a member for each argument, with its count and its value.
 
 use super::entries::{self, END_OF_INPUT, MEMBER, Waiting};
+use super::windows::WindowedRows;
 use super::{Context, ROWS_PER_CALL, StatefulOperator, distinct};
 use crate::Outcome;
 use crate::input::Delta;
@@ -60,9 +61,15 @@ impl<'a> Group<'a> {
 
 impl StatefulOperator for Aggregate {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
+        if let Some(end) = self.held_by {
+            let rows = WindowedRows { keys: self.keys, end, retracts: self.retracts };
+            return rows.update(delta.changes, context, &|head, run, context| {
+                update(self, head, &run[0].row[..self.keys], run, context)
+            });
+        }
         entries::sort_by_window(&mut delta.changes, self.window_end);
         entries::runs(&delta.changes, self.keys)
-            .try_for_each(|run| update(self, &run[0].row[..self.keys], run, context))
+            .try_for_each(|run| open_and_update(self, &run[0].row[..self.keys], run, context))
     }
 
     fn close(&self, entry: &Waiting, context: &mut Context) -> Outcome {
@@ -82,7 +89,7 @@ impl StatefulOperator for Aggregate {
     fn resume(&self, context: &mut Context) -> Outcome {
         let has_ended = self.waits_for_end && context.state.time() >= END_OF_INPUT;
         if self.keys == 0 && !has_ended && context.state.get([entries::GROUP]).is_none() {
-            update(self, &[], &[], context)?;
+            open_and_update(self, &[], &[], context)?;
         }
         context.flush(None)
     }
@@ -92,19 +99,20 @@ impl StatefulOperator for Aggregate {
     }
 }
 
-/// Returns the key of the head of a group, unless its window has closed.
-fn head(aggregate: &Aggregate, key: &[Value], context: &mut Context) -> Outcome<Option<Vec<u8>>> {
-    if aggregate.waits_for_end {
-        return Ok(Some(context.open_until_end(key)));
-    }
-    context.open_group(key, aggregate.window_end, aggregate.retracts)
+/// Updates a group, unless its window has closed.
+fn open_and_update(aggregate: &Aggregate, key: &[Value], changes: &[RowChange], context: &mut Context) -> Outcome {
+    let head = if aggregate.waits_for_end {
+        Some(context.open_until_end(key))
+    } else {
+        context.open_group(key, aggregate.window_end, aggregate.retracts)?
+    };
+    head.map_or(Ok(()), |head| update(aggregate, &head, key, changes, context))
 }
 
-fn update(aggregate: &Aggregate, key: &[Value], changes: &[RowChange], context: &mut Context) -> Outcome {
+fn update(aggregate: &Aggregate, head: &[u8], key: &[Value], changes: &[RowChange], context: &mut Context) -> Outcome {
     let (calls, is_updating) = (&aggregate.calls, aggregate.window_end.is_none() && !aggregate.waits_for_end);
-    let Some(head) = head(aggregate, key, context)? else { return Ok(()) };
     let (stored, spelled);
-    let mut group = if let Some(found) = context.state.get(&head) {
+    let mut group = if let Some(found) = context.state.get(head) {
         stored = found;
         let group = Group::read(calls, &stored)?;
         if is_updating {
@@ -120,7 +128,7 @@ fn update(aggregate: &Aggregate, key: &[Value], changes: &[RowChange], context: 
             // An empty group gets a retraction only after it has expired.
             if change.is_insertion || group.rows > 0 {
                 group.rows += change.weight();
-                accumulate(calls, &head, &mut group.accumulators, change, context)?;
+                accumulate(calls, head, &mut group.accumulators, change, context)?;
             }
         }
     } else {
@@ -128,13 +136,13 @@ fn update(aggregate: &Aggregate, key: &[Value], changes: &[RowChange], context: 
         for (call, accumulator) in calls.iter().zip(&mut group.accumulators).filter(|(call, _)| !call.is_distinct) {
             changes.iter().filter_map(|change| argument(call, &change.row)).try_for_each(|it| accumulator.add(it))?;
         }
-        distinct::add(calls, &head, &mut group.accumulators, changes, context.state)?;
+        distinct::add(calls, head, &mut group.accumulators, changes, context)?;
     }
     if group.rows == 0 && !key.is_empty() {
-        context.delete_group(&head);
+        context.delete_group(head);
         return Ok(());
     }
-    context.state.put(head, group.bytes());
+    context.put(head, group.bytes());
     if is_updating {
         context.emit(group.result(calls)?, true);
     }
@@ -193,7 +201,7 @@ fn count_member(member: &[u8], value: &Value, change: &RowChange, context: &mut 
     if count > 0 {
         let mut bytes = number_bytes(count).to_vec();
         codec::write(&value, &mut bytes);
-        context.state.put(member, bytes);
+        context.put(member, bytes);
     } else {
         context.state.delete(member);
     }

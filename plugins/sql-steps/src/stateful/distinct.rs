@@ -3,11 +3,11 @@
 //! Calls often differ only in their filters, so those with one argument share their members. The name of a member is the
 //! position of the first such call as a big-endian `u16`, and the argument. Its value has a bit for each call that has counted it.
 
+use super::Context;
 use super::aggregate::argument;
 use super::entries::{self, MEMBER};
 use crate::Outcome;
 use crate::rows::{self, RowChange};
-use millrace::State;
 use sql_expr::aggregate::Accumulator;
 use sql_expr::plan::AggregateCall;
 use sql_expr::{Value, codec};
@@ -21,7 +21,7 @@ pub fn add(
     head: &[u8],
     accumulators: &mut [Accumulator],
     changes: &[RowChange],
-    state: &mut State,
+    context: &mut Context,
 ) -> Outcome {
     for (position, call) in calls.iter().enumerate().filter(|(_, call)| call.is_distinct) {
         let start = position - position % SHARING;
@@ -32,7 +32,7 @@ pub fn add(
         for RowChange { row, .. } in changes {
             let counting =
                 sharing.iter().rfold(0, |bits, at| bits << 1 | u64::from(argument(&calls[*at], row).is_some()));
-            let mut new = members.mark(&row[column], counting, state)?;
+            let mut new = members.mark(&row[column], counting, context)?;
             while new != 0 {
                 accumulators[sharing[new.trailing_zeros() as usize]].add(&row[column])?;
                 new &= new - 1;
@@ -59,16 +59,17 @@ impl<'a> Members<'a> {
     }
 
     /// Sets bits of an argument, and returns those that it did not have.
-    fn mark(&mut self, value: &'a Value, bits: u64, state: &mut State) -> Outcome<u64> {
+    fn mark(&mut self, value: &'a Value, bits: u64, context: &mut Context) -> Outcome<u64> {
         self.name.truncate(self.prefix);
         codec::write_key(value, &mut self.name);
         let slot = rows::hash(&self.name[self.prefix..]) & (self.recent.len() - 1);
         if bits == 0 || self.recent[slot].is_some_and(|(other, known)| bits & !known == 0 && other == value) {
             return Ok(0);
         }
-        let known = u64::from_le_bytes(state.get(&self.name).map_or(Ok([0; 8]), |stored| rows::take(&mut &*stored))?);
+        let stored = context.state.get(&self.name);
+        let known = u64::from_le_bytes(stored.map_or(Ok([0; 8]), |stored| rows::take(&mut &*stored))?);
         if bits & !known != 0 {
-            state.put(&self.name, (known | bits).to_le_bytes());
+            context.put(&self.name, (known | bits).to_le_bytes());
         }
         self.recent[slot] = Some((value, known | bits));
         Ok(bits & !known)

@@ -3,6 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `g KEY` | the head of a group without a window |
+//! | `g TIME KEY` | the head of a group of a window with this end that never closes |
 //! | `w TIME NAME` | what waits until the watermark reaches the time, such as the head of a window with this end |
 //! | `m [TIME] KEY NAME` | a member of a group |
 //! | `t KEY` | with an expiry, the time of the key's last row |
@@ -269,7 +270,7 @@ impl Context<'_> {
     pub(super) fn count(&mut self, name: &[u8], weight: i64) -> Outcome<i64> {
         let count = self.number(name)?.unwrap_or(0) + weight;
         if count > 0 {
-            self.state.put(name, number_bytes(count))
+            self.put(name, number_bytes(count))
         } else {
             self.state.delete(name)
         }

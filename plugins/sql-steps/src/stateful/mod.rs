@@ -19,6 +19,8 @@ mod tables;
 mod temporal;
 #[cfg(test)]
 mod tests;
+mod updated_extreme;
+mod windows;
 
 use crate::Outcome;
 use crate::input::{Delta, RowSource};
@@ -90,6 +92,7 @@ impl StatefulStep {
             Stateful::Upsert { keys } => Box::new(tables::Upsert { keys }),
             Stateful::Remember { keys } => Box::new(tables::Remember { keys }),
             Stateful::Extreme(extreme) => Box::new(extreme),
+            Stateful::UpdatedExtreme(extreme) => Box::new(extreme),
             Stateful::Pass => Box::new(Pass),
             Stateful::Identify => Box::new(tables::Identify),
             Stateful::Aggregate(aggregate) => Box::new(aggregate),
@@ -170,6 +173,8 @@ struct Context<'a> {
     written: Vec<Written>,
     /// The next entries whose time has come, the earliest last.
     due: Vec<entries::Waiting>,
+    /// The time with which the entries of the current group are held, if it is of a window that never closes.
+    window_time: Option<i64>,
     has_late_rows: bool,
     has_timely_rows: bool,
 }
@@ -184,6 +189,7 @@ impl<'a> Context<'a> {
             rows: 0,
             written: Vec::new(),
             due: Vec::new(),
+            window_time: None,
             has_late_rows: false,
             has_timely_rows: false,
         }

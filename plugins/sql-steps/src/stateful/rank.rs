@@ -5,6 +5,7 @@
 //! places if there are enough, so most rows need no scan. If one row is wanted and none is retracted, the head is all there is.
 
 use super::entries::{self, MEMBER, Waiting};
+use super::windows::WindowedRows;
 use super::{Context, StatefulOperator};
 use crate::Outcome;
 use crate::input::Delta;
@@ -15,6 +16,10 @@ use sql_expr::plan::{Rank, SortKey};
 
 impl StatefulOperator for Rank {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
+        if let Some(end) = self.held_by {
+            let rows = WindowedRows { keys: self.keys, end, retracts: self.retracts };
+            return rows.update(delta.changes, context, &|head, run, context| update(self, head, run, context));
+        }
         entries::sort_by_window(&mut delta.changes, self.window_end);
         for run in entries::runs(&delta.changes, self.keys) {
             if let Some(head) = context.open_group(&run[0].row[..self.keys], self.window_end, self.retracts)? {
@@ -113,7 +118,7 @@ fn update(rank: &Rank, head: &[u8], changes: &[RowChange], context: &mut Context
     if new.is_empty() {
         context.state.delete(head);
     } else if old.is_empty() || new.len().max(old.len()) == rank.limit {
-        context.state.put(head, new.get(rank.limit - 1).map_or(&[][..], Vec::as_slice));
+        context.put(head, new.get(rank.limit - 1).map_or(&[][..], Vec::as_slice));
     }
     if rank.window_end.is_none() {
         emit_missing(rank, [&old, &new], false, context)?;

@@ -136,8 +136,10 @@ fn the_first_rows_are_right_after_every_update() {
         [(1, false, false), (1, true, true), (3, true, false), (3, false, true), (3, true, true)]
     {
         let order = vec![SortKey { column: 1, is_descending: true, nulls_first: false }];
-        let mut run =
-            Run::new(Stateful::Rank(Rank { keys: 1, order, limit, numbers, retracts, window_end: None }), None);
+        let mut run = Run::new(
+            Stateful::Rank(Rank { keys: 1, order, limit, numbers, retracts, window_end: None, held_by: None }),
+            None,
+        );
         let (mut times, mut random) = (Vec::new(), 1_usize);
         for _ in 0..300 {
             let mut update = Vec::new();
@@ -164,7 +166,14 @@ fn the_first_rows_are_right_after_every_update() {
 
 #[test]
 fn a_key_expires_only_if_it_gets_no_rows() {
-    let distinct = Aggregate { keys: 1, calls: Vec::new(), retracts: false, window_end: None, waits_for_end: false };
+    let distinct = Aggregate {
+        keys: 1,
+        calls: Vec::new(),
+        retracts: false,
+        window_end: None,
+        held_by: None,
+        waits_for_end: false,
+    };
     let mut run = Run::new(Stateful::Aggregate(distinct), Some(10));
     for time in 1..=1000 {
         run.send(0, [0, time], true);
@@ -220,7 +229,8 @@ fn the_lasting_side_of_a_join_does_not_expire() {
 
 #[test]
 fn a_large_group_expires_in_portions() {
-    let rank = Rank { keys: 1, order: Vec::new(), limit: 1, numbers: false, retracts: true, window_end: None };
+    let rank =
+        Rank { keys: 1, order: Vec::new(), limit: 1, numbers: false, retracts: true, window_end: None, held_by: None };
     let mut run = Run::new(Stateful::Rank(rank), Some(2000));
     (0..1000).for_each(|time| run.send(0, [1, time], true));
     run.send(0, [2, 5000], true);
@@ -232,7 +242,14 @@ fn a_large_group_expires_in_portions() {
 #[test]
 fn a_longer_grace_period_reopens_no_window_and_counts_no_value_again() {
     let call = AggregateCall { function: AggregateFunction::Count, argument: Some(0), filter: None, is_distinct: true };
-    let count = Aggregate { keys: 2, calls: vec![call], retracts: false, window_end: Some(1), waits_for_end: false };
+    let count = Aggregate {
+        keys: 2,
+        calls: vec![call],
+        retracts: false,
+        window_end: Some(1),
+        held_by: None,
+        waits_for_end: false,
+    };
     let mut run = Run::new(Stateful::Aggregate(count), None);
     let rows = [([1, 10], true), ([1, 20], true)];
     run.send_at(5, 0, &rows);

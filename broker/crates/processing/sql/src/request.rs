@@ -68,8 +68,9 @@ pub struct Settings {
     pub skips_faults: bool,
     /// Whether records are divided anew even if the query groups them by their own keys.
     pub repartitions: bool,
-    /// Whether rows of one key that are read together may become one update.
-    pub has_mini_batches: bool,
+    /// Whether rows of one key that are read together may become one update. By default, only those of windows that
+    /// are corrected may.
+    pub mini_batches: Option<bool>,
     /// Whether a tagged column may be in the key, the headers or the timestamp of a result.
     pub allows_tags_in_key: bool,
     /// Whether the broker encodes the values of the results under a schema. They then have the JSON of typed records.

@@ -55,7 +55,7 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         zone: has("berlin").then(|| "Europe/Berlin".to_owned()),
         skips_faults: has("skips"),
         repartitions: has("repartitions"),
-        has_mini_batches: has("batches"),
+        mini_batches: has("batches").then_some(true),
         allows_tags_in_key: has("allows"),
         has_typed_results: has("typed"),
         now: has("stored").then_some(0),

@@ -1,7 +1,8 @@
 //! Chooses how each operator with state runs, from the sources upwards, and derives the [`Traits`] of its results.
 //!
 //! An operator that can wait for the stream time gets a clock, and yields final results. Without a clock, most
-//! operators update their results, which means that they retract earlier rows.
+//! operators update their results, which means that they retract earlier rows. In a query without a grace period, they
+//! do so with a clock, too, which then only decides what they free when their state is full.
 
 mod extreme;
 mod interval;
@@ -18,6 +19,7 @@ use crate::{Planner, SqlError, bind};
 pub(crate) use extreme::replace_joins_with_extremes;
 use millrace_model::IntoOrdered as _;
 use sessions::fuse_with_sessions;
+use sql_expr::aggregate::AggregateFunction;
 use sql_expr::plan::{OverCall, SortKey};
 use sql_expr::{Comparison, Expr, Type, Value};
 use std::rc::Rc;
@@ -99,7 +101,7 @@ impl Planner<'_> {
     fn choose_keyed(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
         self.choose(&mut keyed.input, matches!(keyed.kind, KeyedKind::Sessions(..)))?;
         match keyed.kind.clone() {
-            KeyedKind::Aggregate(_) => return self.choose_aggregate(keyed),
+            KeyedKind::Aggregate(_) => return Ok(self.choose_aggregate(keyed)),
             KeyedKind::Rank { order, number, limit, .. } => return self.choose_rank(keyed, order, number, limit),
             KeyedKind::Over { order, calls, .. } => return self.choose_over(keyed, order, calls),
             KeyedKind::Sorted { order, calls, limit } => {
@@ -121,7 +123,7 @@ impl Planner<'_> {
         Ok(with_traits(keyed.input.traits.clone(), keyed))
     }
 
-    /// Makes the operator wait for the end of a window, if its keys have one.
+    /// Gives the operator the end of a window as its clock, if its keys have one.
     fn close_by_window(&mut self, keyed: &mut Keyed) {
         let windows: Vec<_> = keyed.keys.iter().filter_map(|key| self.columns[*key].window.clone()).collect();
         let has_known_end = |window: &&Rc<Window>| window.follows_from(&keyed.keys) || keyed.keys.contains(&window.end);
@@ -139,12 +141,13 @@ impl Planner<'_> {
                 }
             },
         };
-        if !self.reads_stored_records() {
+        // Without a grace period, no window closes anyway.
+        if !self.reads_stored_records() && !self.corrects() {
             self.warn(keyed.span, format!("the windows never close, and their results are updated, because {reason}"));
         }
     }
 
-    fn choose_aggregate(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
+    fn choose_aggregate(&mut self, mut keyed: Keyed) -> Node {
         // Waiting for a window can add its end to the keys, but the results are keyed as the query wrote it.
         let key = keyed.keys.clone();
         let windows: Vec<_> = keyed.keys.iter().filter_map(|key| self.columns[*key].window.as_ref()).collect();
@@ -154,16 +157,28 @@ impl Planner<'_> {
             self.warn(keyed.span, message.to_owned());
         }
         self.close_by_window(&mut keyed);
-        if let KeyedKind::Aggregate(calls) = &keyed.kind
-            && keyed.input.traits.retracts
-            && let Some((id, _)) =
-                calls.iter().find(|(_, it)| !it.function.can_retract() && it.function.extreme().is_none())
-        {
-            let message = "cannot take a row back, but its input is updated; use an exact function, or read a stream";
-            return Err(SqlError::at(keyed.span, format!("{} {message}", self.columns[*id].name)));
+        let traits = self.traits_by_key(&keyed, key);
+        if fuse_with_sessions(&mut keyed) {
+            return Node { traits, ..keyed.input };
         }
-        let traits = traits_by_key(&keyed, key);
-        Ok(if fuse_with_sessions(&mut keyed) { Node { traits, ..keyed.input } } else { with_traits(traits, keyed) })
+        // A sketch cannot take a row back, so the distinct values of updated rows are counted exactly.
+        if let KeyedKind::Aggregate(calls) = &mut keyed.kind
+            && keyed.input.traits.retracts
+        {
+            for (_, call) in
+                calls.iter_mut().filter(|(_, call)| call.function == AggregateFunction::ApproxCountDistinct)
+            {
+                call.function = AggregateFunction::Count;
+                call.is_distinct = true;
+            }
+        }
+        with_traits(traits, keyed)
+    }
+
+    /// Returns the traits of an operator with one result for each `key`. It updates that result unless it waits.
+    fn traits_by_key(&self, keyed: &Keyed, key: Vec<Id>) -> Traits {
+        let retracts = keyed.clock.is_none() || self.corrects();
+        Traits { retracts, unique_key: Some(key.clone()), is_racy: false, record_key: Some(key) }
     }
 
     /// Chooses for `ROW_NUMBER`, whose result is the column `number`. With a limit it is usually a top-N.
@@ -188,6 +203,7 @@ impl Planner<'_> {
         // If the rows can be put in the order of time, the first one of each key is final and needs no updates.
         let by_time = order.first().copied().filter(|first| self.columns[first.column].ty.is_timestamp());
         if let Some(first) = by_time
+            && !self.corrects()
             && matches!(keyed.kind, KeyedKind::Rank { can_wait: true, .. })
             && (rows == 1 && !first.is_descending && keyed.clock.is_none())
             && self.clock(&mut keyed.input, first.column).is_ok()
@@ -203,7 +219,7 @@ impl Planner<'_> {
         order.extend(by_time.or(undeclared).and_then(|first| tie_breaker(&keyed.input, first)));
         self.use_sort_values(&mut keyed.input, &mut order);
         keyed.kind = KeyedKind::Rank { order, number, limit, can_wait: false };
-        Ok(with_traits(traits_by_key(&keyed, key), keyed))
+        Ok(with_traits(self.traits_by_key(&keyed, key), keyed))
     }
 
     /// Replaces the undeclared fields of an order by their [`bind::sort_value`].
@@ -213,11 +229,6 @@ impl Planner<'_> {
             key.column = node.compute(value, None, &mut self.columns);
         }
     }
-}
-
-/// Returns the traits of an operator with one result for each `key`. It updates that result unless it has a clock.
-fn traits_by_key(keyed: &Keyed, key: Vec<Id>) -> Traits {
-    Traits { retracts: keyed.clock.is_none(), unique_key: Some(key.clone()), is_racy: false, record_key: Some(key) }
 }
 
 fn with_traits(traits: Traits, keyed: Keyed) -> Node {

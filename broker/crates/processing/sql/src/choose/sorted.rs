@@ -41,7 +41,12 @@ impl Planner<'_> {
         span: Span,
     ) -> Result<Node, SqlError> {
         if input.traits.retracts {
-            let advice = "sort them where you read them, or add LIMIT to keep the first ones";
+            let is_by_window = order.first().is_some_and(|first| self.columns[first.column].window.is_some());
+            let advice = if self.corrects() && is_by_window {
+                "only a query with a grace period can write its windows in order"
+            } else {
+                "sort them where you read them, or add LIMIT to keep the first ones"
+            };
             self.warn(span, format!("the results are updated and have no order, so ORDER BY has no effect; {advice}"));
             return Ok(input);
         }
@@ -50,6 +55,15 @@ impl Planner<'_> {
             let message = "a stream has no end, so it can be sorted only by an ascending timestamp; add LIMIT to keep its first rows";
             return Err(SqlError::at(span, message));
         };
+        if self.corrects() {
+            let advice = if matches!(self.request.place, crate::Place::AdHoc { .. }) {
+                "give it one, as with --grace 5s"
+            } else {
+                "set one in [query], such as grace = \"5s\""
+            };
+            let message = format!("ORDER BY must wait for earlier rows, so the query needs a grace period; {advice}");
+            return Err(SqlError::at(span, message));
+        }
         self.require_clock(&mut input, first.column, "ORDER BY", span)?;
         let kind = KeyedKind::Over { order: order.clone(), calls: Vec::new(), keeps_first: false };
         self.choose_over(

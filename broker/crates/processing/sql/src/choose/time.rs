@@ -152,7 +152,8 @@ impl Planner<'_> {
             other => matches!(other, Op::LookUp(_) | Op::Unnest { .. }),
         };
         // The early time must not fail for a record that a filter would have dropped.
-        if node.ops.iter().any(drops_rows)
+        if !self.corrects()
+            && node.ops.iter().any(drops_rows)
             && !node.ops.iter().any(|op| tests_time(op) || fields.iter().any(|id| op.defines(*id, &self.columns)))
             && let Some(lenient) = or_epoch(source)
         {
@@ -207,10 +208,29 @@ impl Planner<'_> {
             let clock = keyed.clock.filter(|_| *time == Expr::Column(window.end)).ok_or(DERIVED)?;
             return Ok(Timing { lag: clock.timing.lag, ..Timing::default() });
         }
-        // Without a floor of its own, the operator can retract a row of any age.
-        let clock = keyed.clock.ok_or(UPDATED)?;
+        let Some(clock) = keyed.clock else {
+            // The first row by time gives way only to an earlier one. Other operators can retract a row of any age.
+            let keeps_first = matches!(&keyed.kind, KeyedKind::Rank { order, limit: Some(1), .. }
+                if order.first().is_some_and(|first| !first.is_descending && self.columns[first.column].ty.is_timestamp()));
+            return if keeps_first { self.trace_leniently(&mut keyed.input, time) } else { Err(UPDATED) };
+        };
         let timing = self.trace(&mut keyed.input, time)?;
         Ok(Timing { lag: capped_sum(clock.timing.lag, self.distance(time, timing, clock)), ..timing })
+    }
+
+    /// Traces a time into the input of an operator that can drop rows. A wrong time must not fail before that.
+    fn trace_leniently(&mut self, node: &mut Node, time: &Expr) -> Result<Timing, Reason> {
+        let before = node.ops.len();
+        let timing = self.trace(node, time)?;
+        if let Core::Scan(scan) = &node.core
+            && node.ops.len() > before
+            && let Some(lenient) = scan.time.as_ref().and_then(or_epoch)
+        {
+            node.ops.truncate(before);
+            let id = node.compute(untyped(lenient), None, &mut self.columns);
+            node.ops.push(Op::SetTime(id));
+        }
+        Ok(timing)
     }
 
     fn trace_join(&mut self, join: &mut Join, time: &Expr) -> Result<Timing, Reason> {
@@ -230,7 +250,7 @@ impl Planner<'_> {
             }
             // The rows of a stream keep their times when a table changes their partners.
             Method::Regular if self.corrects() => {
-                return self.trace(if is_left { &mut join.left } else { &mut join.right }, time);
+                return self.trace_leniently(if is_left { &mut join.left } else { &mut join.right }, time);
             }
             _ => return Err(JOINED),
         };

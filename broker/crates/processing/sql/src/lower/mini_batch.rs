@@ -8,48 +8,82 @@ use sql_expr::plan::{Aggregate, Join, Rank, Stateful, Windows};
 
 /// The longest period of a mini-batch in milliseconds, and so the most by which it changes the timestamp of a result.
 const MAX_PERIOD: i64 = 1000;
+/// The same for windows that never close, whose results do not depend on the stream time.
+const MAX_HELD_PERIOD: i64 = 60_000;
 /// A call could not handle a whole mini-batch of rows that are in more windows than this.
 const MAX_WINDOWS: i64 = 64;
 
 impl Lowering<'_> {
     /// Returns the period of the mini-batches for an operator, if it can take any. `ops` come before it in its step,
-    /// and `is_timed` says whether a later task uses the stream time.
-    pub(super) fn mini_batch(&self, stateful: &Stateful, ops: &[Op], grace: i64, is_timed: bool) -> Option<i64> {
+    /// `writers` yield its rows, and `is_timed` says whether a later task uses the stream time.
+    pub(super) fn mini_batch(
+        &self,
+        stateful: &Stateful,
+        ops: &[Op],
+        writers: &[OpenTask],
+        grace: i64,
+        is_timed: bool,
+    ) -> Option<i64> {
         let settings = self.request.settings;
-        if !settings.has_mini_batches {
-            return None;
-        }
-        let window_end = match stateful {
-            Stateful::Aggregate(Aggregate { window_end, .. }) | Stateful::Rank(Rank { window_end, .. }) => *window_end,
-            Stateful::Extreme(extreme) => Some(extreme.window_end),
-            Stateful::Join(Join { interval: None, condition, .. }) if !condition.iter().any(Expr::can_fail) => None,
+        let (waits, is_held) = match stateful {
+            Stateful::Aggregate(Aggregate { window_end, held_by, .. })
+            | Stateful::Rank(Rank { window_end, held_by, .. }) => (window_end.is_some(), held_by.is_some()),
+            Stateful::Extreme(_) => (true, false),
+            Stateful::UpdatedExtreme(_) => (false, true),
+            Stateful::Join(Join { interval: None, condition, .. }) if !condition.iter().any(Expr::can_fail) => {
+                (false, false)
+            }
             _ => return None,
         };
-        if window_end.is_none() {
-            return (!is_timed && !self.keys_may_repeat && settings.expiry.is_none()).then_some(MAX_PERIOD);
+        // Without mini-batches, each row would correct the results of all its windows.
+        if !settings.mini_batches.unwrap_or(is_held) {
+            return None;
         }
-        // No window may begin, end or close within a period. Those of a calendar have whole seconds.
-        let mut period = gcd(MAX_PERIOD, grace);
-        for op in ops {
-            if let Op::Windows(_, Windows { size, step, offset, .. }) = *op {
-                if size / step > MAX_WINDOWS {
-                    return None;
-                }
-                period = [size, step, offset].into_iter().fold(period, gcd);
-            }
+        if waits {
+            return within_windows(gcd(MAX_PERIOD, grace), ops);
         }
-        Some(period)
+        if is_timed || self.keys_may_repeat {
+            return None;
+        }
+        if !is_held {
+            return settings.expiry.is_none().then_some(MAX_PERIOD);
+        }
+        // New rows are late together, so they must be in the same windows. Corrections are late window by window.
+        if !writers.iter().all(|task| task.retracts || task.reads_stream() && !task.repeats_rows()) {
+            return None;
+        }
+        let assigns_windows = ops.iter().any(|op| matches!(op, Op::Windows(..)));
+        within_windows(if assigns_windows { MAX_HELD_PERIOD } else { MAX_PERIOD }, ops)
     }
+}
+
+/// Shortens a period so that no window of `ops` begins or ends within one. Those of a calendar have whole seconds.
+fn within_windows(mut period: i64, ops: &[Op]) -> Option<i64> {
+    for op in ops {
+        if let Op::Windows(_, Windows { size, step, offset, .. }) = *op {
+            if size / step > MAX_WINDOWS {
+                return None;
+            }
+            period = [size, step, offset].into_iter().fold(period, gcd);
+        }
+    }
+    Some(period)
 }
 
 impl OpenTask {
     /// Returns true if it can write mini-batches. Where the time matters, each row must have that of its record.
     pub(super) fn can_write_mini_batches(&self) -> bool {
-        let reads_stream = matches!(self.head, Head::Scan(Scan { is_table: false, .. }));
         let closes_windows = matches!(&self.head, Head::Stateful(head, _)
             if matches!(head.stateful, Stateful::Aggregate(Aggregate { window_end: Some(_), .. })));
-        let repeats_rows = self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)));
-        !self.is_timed || (reads_stream || closes_windows) && !repeats_rows
+        !self.is_timed || (self.reads_stream() || closes_windows) && !self.repeats_rows()
+    }
+
+    const fn reads_stream(&self) -> bool {
+        matches!(self.head, Head::Scan(Scan { is_table: false, .. }))
+    }
+
+    fn repeats_rows(&self) -> bool {
+        self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)))
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod cast_names;
 mod expiry;
+mod held;
 mod mini_batch;
 mod operators;
 mod shared;

@@ -1,6 +1,7 @@
 //! Begins a task for each operator with state, and ends the tasks of its inputs.
 
 use super::expiry::{expires, lasting_sides};
+use super::held::{can_recede, without_waiting};
 use super::operators::{condition, lost_column, position, replace_by_positions};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::analyze::over_columns;
@@ -20,7 +21,10 @@ impl Lowering<'_> {
         is_timed: bool,
     ) -> Result<(TaskInput, Head), SqlError> {
         let operator_columns = self.prune(&mut keyed, needed);
-        let (stateful, result_columns) = keyed_operator(&keyed, &operator_columns, needed)?;
+        let (mut stateful, result_columns) = keyed_operator(&keyed, &operator_columns, needed)?;
+        if self.request.corrects() {
+            stateful = without_waiting(stateful, &keyed, self.columns);
+        }
 
         // A window that closes is no part of the partition key, so one partition has all windows of a key.
         let closes_windows = matches!(
@@ -44,12 +48,12 @@ impl Lowering<'_> {
             self.required_columns(&leading_ops, &operator_columns)
         };
         let grace = keyed.clock.map_or(0, |clock| clock.timing.lag);
-        let batch_period = self.mini_batch(&stateful, &leading_ops, grace, is_timed);
         let input_rows = self.step_rows(&[&input_columns], keyed.input.traits.retracts);
 
         // Steps are numbered from the sources on, so the input must be lowered before this step gets its name.
         let mut upstream = self.lower_node(keyed.input, &input_columns, is_timed || state.depends_on_time())?;
         let name = self.next_step_name(step_kind)?;
+        let batch_period = self.mini_batch(&stateful, &leading_ops, &upstream, grace, is_timed);
 
         let mut summary = Vec::new();
         let (task_input, input, rows) = if upstream.len() == 1
@@ -179,7 +183,8 @@ impl Lowering<'_> {
             KeyedKind::Extreme(order) => {
                 let extreme = if order.is_descending { "largest" } else { "smallest" };
                 let value = self.columns.names(&[order.column]);
-                ("extreme", format!("keeps the rows with the {extreme} {value} of {each}"), "those rows")
+                let content = if can_recede(keyed, self.columns) { "all rows" } else { "those rows" };
+                ("extreme", format!("keeps the rows with the {extreme} {value} of {each}"), content)
             }
             KeyedKind::Collect => ("collect", format!("fills a table for {each}"), "all rows of the table"),
             KeyedKind::Upsert => ("upsert", format!("keeps one result for {each}"), "all results"),
@@ -192,7 +197,7 @@ impl Lowering<'_> {
             (_, None) if expires(keyed) => self.expiry(),
             (_, None) => StateBound::Size,
         };
-        let uses_time = keyed.clock.is_some();
+        let uses_time = keyed.clock.is_some() && !self.request.corrects();
         let holds_rows = matches!(keyed.kind, KeyedKind::Over { .. });
         (kind, phrase, StepState { content: content.to_owned(), bound, uses_time, holds_rows })
     }
@@ -227,7 +232,7 @@ impl Lowering<'_> {
         let left_tasks = self.lower_node(join.left, &left, is_timed)?;
         let right_tasks = self.lower_node(join.right, &right, is_timed)?;
         let name = self.next_step_name("join")?;
-        let period = self.mini_batch(&stateful, &[], 0, is_timed);
+        let period = self.mini_batch(&stateful, &[], &[], 0, is_timed);
         self.finish_inputs(left_tasks, &left_sink, &name, period)?;
         self.finish_inputs(right_tasks, &right_sink, &name, period)?;
 
@@ -362,6 +367,7 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
             calls: without_ids(calls),
             retracts,
             window_end: time,
+            held_by: None,
             waits_for_end: false,
         }),
         KeyedKind::Sessions(window, calls) => Stateful::Sessions(plan::Sessions {
@@ -373,7 +379,7 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
         KeyedKind::Rank { order, number, limit, .. } => {
             let limit = limit.ok_or_else(lost_column)?;
             let numbers = needed.contains(&number);
-            Stateful::Rank(plan::Rank { keys, order, limit, numbers, retracts, window_end: time })
+            Stateful::Rank(plan::Rank { keys, order, limit, numbers, retracts, window_end: time, held_by: None })
         }
         KeyedKind::Over { order, calls, keeps_first } => Stateful::Over(plan::Over {
             keys,

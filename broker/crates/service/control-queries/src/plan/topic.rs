@@ -96,7 +96,7 @@ fn planner<'a>(
     settings.grace = query.grace;
     settings.expiry = query.expiry;
     settings.repartitions = query.repartitions;
-    settings.has_mini_batches = query.has_mini_batches;
+    settings.mini_batches = query.mini_batches;
     for (topic, mut columns) in sources {
         planner.declare(&topic, &mut columns)?;
         planner.sources.insert(topic, columns);

@@ -65,8 +65,8 @@ pub struct TopicQuery {
     pub expiry: Option<Duration>,
     /// Whether records are divided anew even if the query groups them by their own keys.
     pub repartitions: bool,
-    /// Whether rows of one key that are read together may become one update.
-    pub has_mini_batches: bool,
+    /// Whether rows of one key that are read together may become one update, if the file decides that.
+    pub mini_batches: Option<bool>,
     /// The other settings, as those of a plugin at the follow stage. Each step takes those that apply to it.
     pub plugin: PluginUse,
 }
@@ -140,9 +140,9 @@ pub(super) fn read_of_topic(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> 
         let grace = section.quantity("grace", units::duration, ["0s", "3650d"]).map(|it| it.value);
         let expiry = section.quantity("expire-after", units::duration, ["1s", "36500d"]).map(|it| it.value);
         let repartitions = section.is_on("repartition");
-        let has_mini_batches = section.is_on("mini-batch");
+        let mini_batches = section.flag("mini-batch").map(|flag| flag.value);
         let plugin = read_settings(section, topic.place_of("query"));
-        Some(TopicQuery { query: query?, grace, expiry, repartitions, has_mini_batches, plugin })
+        Some(TopicQuery { query: query?, grace, expiry, repartitions, mini_batches, plugin })
     })
 }
 
