@@ -31,6 +31,7 @@ fn run(input: Input, before: &[Operator], output: Output, record: &Written) -> O
         any_order: true,
         has_events: false,
         has_compacted_events: false,
+        withholds: false,
     };
     let read = record.key.iter().flatten().fold(TestRecord::new(), TestRecord::key);
     let read = record.value.iter().flatten().fold(read, TestRecord::value);
@@ -58,7 +59,7 @@ fn scan() -> Input {
 
 fn results(key: usize) -> Results {
     let (key, value) = (ResultPart::Column(key, Encoding::Text), ResultPart::Unchanged);
-    Results { key, value, headers: None, timestamp: None, order: Vec::new(), is_attached: true }
+    Results { key, value, headers: None, timestamp: None, order: Vec::new(), is_attached: true, needs_key: false }
 }
 
 fn equal(one: usize, other: usize) -> [Operator; 1] {
@@ -160,6 +161,7 @@ fn a_mini_batch_has_only_rows_of_one_key_and_period_that_cannot_fail() {
         any_order: true,
         has_events: false,
         has_compacted_events: false,
+        withholds: false,
     };
     let records = [("a", "1", 11), ("b", "2", 12), ("a", "1e999", 13), ("a", "x", 14), ("a", "3", 10), ("a", "4", 20)];
     let records = records.into_iter().chain([("a", "5", 19); 513]);

@@ -27,7 +27,7 @@ pub const ORDER_HEADER: &str = "millrace.sql.order";
 pub struct StepConfig {
     /// How a record becomes rows.
     pub input: Input,
-    /// The operators for the rows of all ports. If one fails, the record is rejected.
+    /// The operators for the rows of all ports. If one fails, the record is rejected, unless the step withholds the row.
     pub before: Vec<Operator>,
     /// The operator with state.
     pub stateful: Option<Stateful>,
@@ -48,6 +48,9 @@ pub struct StepConfig {
     /// Whether those are in a compacted topic. Their timestamps order them then, because a tombstone has no other time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_compacted_events: bool,
+    /// Whether its input rows can be corrected. One that fails is then withheld, and its record is not rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withholds: bool,
 }
 
 /// How a record becomes rows.
@@ -213,6 +216,9 @@ pub struct Results {
     /// Whether the query is attached to a topic. It then passes a tombstone on, unless a filter that does not read the
     /// value drops it.
     pub is_attached: bool,
+    /// Whether they are the updated rows of a topic. One without a key is then withheld.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_key: bool,
 }
 
 /// The key or the value of a result.

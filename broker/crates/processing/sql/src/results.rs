@@ -49,8 +49,9 @@ impl Planner<'_> {
         let timestamp = self.metadata(&mut node, parts.timestamp.as_ref(), &Type::TimestampTz)?;
         let is_updating = node.traits.retracts;
         let is_ordered = !order.is_empty();
-        let mut results =
-            Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached: self.is_attached() };
+        let is_attached = self.is_attached();
+        let needs_key = is_updating && !self.is_ad_hoc();
+        let mut results = Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached, needs_key };
         let (key_part, key) = self.result_key(&mut node, &parts, &columns_of(&results))?;
         results.key = key_part;
         // A time that an operator waits for can become the timestamp of the results, where tags protect nothing.

@@ -146,6 +146,7 @@ impl Lowering<'_> {
             any_order: !is_timed,
             has_events,
             has_compacted_events,
+            withholds: false,
         };
         let (name, mut summary, state) = self.add_head(head, &first_row, &mut config)?;
         summary.extend(self.describe(ops));
