@@ -56,7 +56,7 @@ function Options({ values, bind, open }) {
 				<${TextField} label="From" type="datetime-local" step="1" hint=${timeZone} ...${bind("from")} />
 				<${TextField} label="Until" type="datetime-local" step="1" hint=${timeZone} ...${bind("until")} />
 				<${TextField} label="Time zone" placeholder="UTC" hint="For expressions and windows" suggestions=${[timeZone]} ...${bind("zone")} />
-				<${TextField} label="Grace period" type="number" min="0" placeholder="1" hint="In seconds, while following" ...${bind("grace")} />
+				<${TextField} label="Grace period" type="number" min="0" placeholder="None" hint="In seconds, while following. Windows then wait, and are final" ...${bind("grace")} />
 			</div>
 			<${TextField} label="Columns" mono rows=${2} placeholder="orders = id BIGINT, total NUMERIC" hint="For plain JSON, with a line for each topic" ...${bind("columns")} />
 			<${CheckField} label="Leave out faulty records" ...${bind("drops")} />

@@ -150,7 +150,7 @@ impl StepState {
 /// What keeps a state from growing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateBound {
-    /// A window or an interval, described for people. Unless the step waits for the time, a floor frees the state.
+    /// A window or an interval, described for people.
     Window(String),
     /// The query's expiry.
     Expiry(Duration),

@@ -31,7 +31,8 @@ pub struct SqlRequest {
     /// Whether the query continues with new records.
     #[serde(default)]
     pub follow: bool,
-    /// With `follow`, how far records may be out of order. The default is 1,000.
+    /// With `follow`, how long windows wait for records that are out of order. By default, results come at once, and are
+    /// corrected.
     pub grace_ms: Option<u64>,
     /// What happens at a record that cannot be read or computed.
     #[serde(default)]

@@ -1,5 +1,6 @@
 //! The query that defines a topic.
 
+use millrace_files::query::grace_of;
 use millrace_metadata::{QueryOutput, QueryStep, QueryTask, StartAt, Topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,9 @@ pub struct QueryInfo {
     pub text: String,
     /// Whether a result replaces the earlier one of its key.
     pub updating: bool,
+    /// Its grace period in milliseconds. Without one, it writes its results at once, and takes records in any order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_ms: Option<u64>,
     /// A number that grows whenever the query starts over.
     pub build: u64,
     /// Where it has last started.
@@ -72,6 +76,7 @@ impl QueryInfo {
         Some(Self {
             text: query.text.clone(),
             updating: query.is_updating,
+            grace_ms: grace_of(query).and_then(|grace| grace.as_millis().try_into().ok()),
             build: build.number,
             from: build.start,
             paused: build.paused,

@@ -21,6 +21,7 @@ use millrace_model::{Message, message};
 use millrace_plugin_host::Interfaces;
 use millrace_sql::NamedTopic;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The interface that a plugin of the kind function exports.
 const FUNCTION: &str = "millrace:plugin/evaluate";
@@ -308,7 +309,10 @@ impl QueryPlanner<'_> {
             configs.entry(format.to_owned()).or_insert_with(|| "registry".to_owned());
         }
         let other_topics = if sources.len() < named.len() { self.visible_topics(own) } else { Vec::new() };
-        Ok(Surroundings { typed: self.target(own, &configs, file).await?, sources, other_topics })
+        let typed = self.target(own, &configs, file).await?;
+        let image = &self.schemas.image;
+        let running = image.topic(own).and_then(|topic| topic.build.as_ref()).map(|build| Arc::clone(&build.query));
+        Ok(Surroundings { sources, other_topics, typed, running, version: image.version() })
     }
 
     /// Returns false if a topic has one partition after the files are applied, and gets no others behind a query's back.

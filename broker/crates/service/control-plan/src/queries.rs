@@ -3,7 +3,8 @@
 use super::{Desired, Differences, Plan};
 use millrace_api::PlannedQuery;
 use millrace_config::Problem;
-use millrace_config::units::show_bytes;
+use millrace_config::units::{exact_period, show_bytes};
+use millrace_files::query::grace_of;
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{Attachment, Command, Image, Query, QueryChange, QueryOutput, StartAt, Topic};
 use millrace_model::{Message, message};
@@ -131,6 +132,17 @@ fn last_steps(query: &Query) -> Vec<[Option<Value>; 3]> {
         .collect()
 }
 
+/// Says whether a query waits for records that are out of order, if it has a grace period or could use one.
+fn note_on_grace(query: &Query) -> Option<String> {
+    if let Some(grace) = grace_of(query) {
+        let period = exact_period(u64::try_from(grace.as_millis()).unwrap_or(u64::MAX));
+        return Some(format!("the grace period is {period}: steps that depend on the time wait that long for records"));
+    }
+    let has_floor = query.attachments().flat_map(|step| &step.follow).any(|follow| follow.time.has_floor);
+    has_floor
+        .then(|| "there is no grace period: results are written at once, and records count in any order".to_owned())
+}
+
 /// Returns the report of a query with what it does to the state and the records of its topic.
 fn report_of_change(DesiredQuery { query, report, .. }: &DesiredQuery, existing: Option<&Topic>) -> QueryReport {
     let mut report = report.clone();
@@ -141,6 +153,7 @@ fn report_of_change(DesiredQuery { query, report, .. }: &DesiredQuery, existing:
         true => "a result replaces the earlier one of its key, and a tombstone removes it".to_owned(),
         false => "results are only appended".to_owned(),
     });
+    notes.extend(note_on_grace(query));
     let limit = query.attachments().find_map(|step| step.follow.as_ref()?.state_bytes);
     notes.extend(limit.map(|limit| format!("each state can have {} in each partition", show_bytes(limit))));
     let start = if query.from == StartAt::Beginning { "the beginning".to_owned() } else { query.from.to_string() };

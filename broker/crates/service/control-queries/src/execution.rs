@@ -80,7 +80,7 @@ impl Execution {
         }
         let reason = message!(
             "the query needs more than its {} MiB of memory; read a shorter time, select fewer rows or columns, give ORDER BY \
-             a LIMIT, or define a topic by the query",
+             a LIMIT, give followed windows a grace period, or define a topic by the query",
             self.memory_limit >> 20
         );
         Err(ControlError::Other { kind: ErrorKind::TooLarge, reason })

@@ -2,15 +2,23 @@
 
 use super::topic::write_component_settings;
 use super::{ExportedFile, IsRegistered, Owners};
-use millrace_files::query::{Definition, plugin_tables};
+use millrace_config::units::exact_period;
+use millrace_files::query::{Definition, grace_of, plugin_tables};
 use millrace_metadata::{Attachment, Image, Topic};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Writes `[query]`, unless it would be empty.
 pub(super) fn write_settings(file: &mut ExportedFile, topic: &Topic, owners: Owners) {
     let Some(build) = &topic.build else { return };
     let mut table = ExportedFile::default();
-    Definition::of_topic(&build.query).keys.into_iter().for_each(|(key, value)| table.set(&key, value));
+    let mut keys = Definition::of_topic(&build.query).keys;
+    // Without this key, the query would correct its results in another cluster.
+    if let Some(grace) = grace_of(&build.query) {
+        let period = exact_period(u64::try_from(grace.as_millis()).unwrap_or(u64::MAX));
+        keys.entry("grace").or_insert(Value::String(period));
+    }
+    keys.into_iter().for_each(|(key, value)| table.set(&key, value));
     table.owner(build.query.owner.as_ref(), owners);
     if !table.text.is_empty() {
         file.table("[query]");

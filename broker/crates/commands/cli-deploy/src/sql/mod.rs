@@ -51,7 +51,7 @@ pub struct SqlOptions {
     /// Continue with new records until Ctrl-C
     #[arg(long)]
     follow: bool,
-    /// How far records may be out of order [default: 1s]
+    /// Let windows wait this long, and show only their final results
     #[arg(long, value_name = "TIME", value_parser = duration, requires = "follow")]
     grace: Option<Duration>,
     /// What happens at a record that cannot be read or computed

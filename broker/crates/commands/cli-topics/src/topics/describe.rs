@@ -11,7 +11,7 @@ use millrace_cli_base::output::{Output, Paint, cell, joined, printable};
 use millrace_cli_base::steps::{FileStep, pipelines};
 use millrace_cli_base::{iceberg, problems};
 use millrace_config::client::path_segment;
-use millrace_config::units::{show_age, show_bytes, timestamp_text};
+use millrace_config::units::{exact_period, show_age, show_bytes, timestamp_text};
 use millrace_metadata::{QUERY_STAGE, query_of_internal, topic_of_file};
 use millrace_model::{Clock as _, IntoOrdered as _, Offset, SystemClock};
 use millrace_protocol::messages::BrokerId;
@@ -119,8 +119,11 @@ fn lags_of_steps<'a>(client: &Client, topic: &str, query: &'a QueryInfo) -> BTre
 }
 
 fn show_query(query: &QueryInfo, lags: &BTreeMap<&str, u64>, output: &mut Output) {
-    let mut facts =
-        vec![if query.updating { "updating" } else { "append-only" }.to_owned(), format!("from {}", query.from)];
+    let mut facts = vec![
+        if query.updating { "updating" } else { "append-only" }.to_owned(),
+        query.grace_ms.map_or_else(|| "no grace".to_owned(), |grace| format!("grace {}", exact_period(grace))),
+        format!("from {}", query.from),
+    ];
     facts.extend(query.owner.iter().map(|owner| format!("owner {owner}")));
     facts.extend(query.closed_until_ms.map(|time| format!("windows closed until {}", timestamp_text(time))));
     facts.extend(query.paused.then(|| "paused".to_owned()));

@@ -152,8 +152,7 @@ impl Planner<'_> {
             other => matches!(other, Op::LookUp(_) | Op::Unnest { .. }),
         };
         // The early time must not fail for a record that a filter would have dropped.
-        if !self.corrects()
-            && node.ops.iter().any(drops_rows)
+        if node.ops.iter().any(drops_rows)
             && !node.ops.iter().any(|op| tests_time(op) || fields.iter().any(|id| op.defines(*id, &self.columns)))
             && let Some(lenient) = or_epoch(source)
         {
@@ -226,7 +225,8 @@ impl Planner<'_> {
             && node.ops.len() > before
             && let Some(lenient) = scan.time.as_ref().and_then(or_epoch)
         {
-            node.ops.truncate(before);
+            // The last of the new operators sets the time.
+            node.ops.pop();
             let id = node.compute(untyped(lenient), None, &mut self.columns);
             node.ops.push(Op::SetTime(id));
         }

@@ -15,15 +15,8 @@ const MAX_WINDOWS: i64 = 64;
 
 impl Lowering<'_> {
     /// Returns the period of the mini-batches for an operator, if it can take any. `ops` come before it in its step,
-    /// `writers` yield its rows, and `is_timed` says whether a later task uses the stream time.
-    pub(super) fn mini_batch(
-        &self,
-        stateful: &Stateful,
-        ops: &[Op],
-        writers: &[OpenTask],
-        grace: i64,
-        is_timed: bool,
-    ) -> Option<i64> {
+    /// and `is_timed` says whether a later task uses the stream time.
+    pub(super) fn mini_batch(&self, stateful: &Stateful, ops: &[Op], grace: i64, is_timed: bool) -> Option<i64> {
         let settings = self.request.settings;
         let (waits, is_held) = match stateful {
             Stateful::Aggregate(Aggregate { window_end, held_by, .. })
@@ -42,14 +35,11 @@ impl Lowering<'_> {
         if waits {
             return within_windows(gcd(MAX_PERIOD, grace), ops);
         }
-        if is_timed || self.keys_may_repeat {
-            return None;
-        }
         if !is_held {
-            return settings.expiry.is_none().then_some(MAX_PERIOD);
+            return (!is_timed && !self.keys_may_repeat && settings.expiry.is_none()).then_some(MAX_PERIOD);
         }
-        // New rows are late together, so they must be in the same windows. Corrections are late window by window.
-        if !writers.iter().all(|task| task.retracts || task.reads_stream() && !task.repeats_rows()) {
+        // A later floor does not depend on the exact timestamps of the results, but a later expiry does.
+        if self.keys_may_repeat || is_timed && settings.expiry.is_some() {
             return None;
         }
         let assigns_windows = ops.iter().any(|op| matches!(op, Op::Windows(..)));
@@ -73,17 +63,12 @@ fn within_windows(mut period: i64, ops: &[Op]) -> Option<i64> {
 impl OpenTask {
     /// Returns true if it can write mini-batches. Where the time matters, each row must have that of its record.
     pub(super) fn can_write_mini_batches(&self) -> bool {
+        let reads_stream = matches!(self.head, Head::Scan(Scan { is_table: false, .. }));
         let closes_windows = matches!(&self.head, Head::Stateful(head, _)
             if matches!(head.stateful, Stateful::Aggregate(Aggregate { window_end: Some(_), .. })));
-        !self.is_timed || (self.reads_stream() || closes_windows) && !self.repeats_rows()
-    }
-
-    const fn reads_stream(&self) -> bool {
-        matches!(self.head, Head::Scan(Scan { is_table: false, .. }))
-    }
-
-    fn repeats_rows(&self) -> bool {
-        self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)))
+        let repeats_rows = self.ops.iter().any(|op| matches!(op, Op::Unnest { .. } | Op::Windows(..)));
+        // Corrections need not share their windows, because each is late by itself.
+        !self.is_timed || self.retracts || (reads_stream || closes_windows) && !repeats_rows
     }
 }
 

@@ -48,12 +48,12 @@ impl Lowering<'_> {
             self.required_columns(&leading_ops, &operator_columns)
         };
         let grace = keyed.clock.map_or(0, |clock| clock.timing.lag);
+        let batch_period = self.mini_batch(&stateful, &leading_ops, grace, is_timed);
         let input_rows = self.step_rows(&[&input_columns], keyed.input.traits.retracts);
 
         // Steps are numbered from the sources on, so the input must be lowered before this step gets its name.
         let mut upstream = self.lower_node(keyed.input, &input_columns, is_timed || state.depends_on_time())?;
         let name = self.next_step_name(step_kind)?;
-        let batch_period = self.mini_batch(&stateful, &leading_ops, &upstream, grace, is_timed);
 
         let mut summary = Vec::new();
         let (task_input, input, rows) = if upstream.len() == 1
@@ -192,6 +192,7 @@ impl Lowering<'_> {
             KeyedKind::Identify(_) => ("identify", "gives each result a key".to_owned(), "a count for each result"),
         };
         let bound = match (&keyed.kind, window) {
+            _ if keyed.clock.is_some() && self.request.corrects() => StateBound::Floor,
             (KeyedKind::Sessions(window, _), _) => StateBound::Window(window.description.clone()),
             (_, Some(window)) => StateBound::Window(window.description.clone()),
             (_, None) if expires(keyed) => self.expiry(),
@@ -232,7 +233,7 @@ impl Lowering<'_> {
         let left_tasks = self.lower_node(join.left, &left, is_timed)?;
         let right_tasks = self.lower_node(join.right, &right, is_timed)?;
         let name = self.next_step_name("join")?;
-        let period = self.mini_batch(&stateful, &[], &[], 0, is_timed);
+        let period = self.mini_batch(&stateful, &[], 0, is_timed);
         self.finish_inputs(left_tasks, &left_sink, &name, period)?;
         self.finish_inputs(right_tasks, &right_sink, &name, period)?;
 

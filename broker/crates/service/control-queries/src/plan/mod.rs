@@ -20,6 +20,7 @@ mod avro;
 mod checks;
 mod columns;
 mod desired;
+mod mode;
 mod planner;
 mod reads;
 mod results;

@@ -134,9 +134,8 @@ fn outline(task: &Task) -> TaskOutline<'_> {
 
 /// Returns the steps of a plan as `plan` shows them.
 pub fn describe_steps(plan: &Plan) -> Vec<QueryStep> {
-    let state = |StepState { content, bound, uses_time, .. }: &StepState| match bound {
-        StateBound::Window(window) if *uses_time => format!("{content}; bounded by {window}"),
-        StateBound::Window(window) => format!("{content}, for {window}; the earliest are freed when the state is full"),
+    let state = |StepState { content, bound, .. }: &StepState| match bound {
+        StateBound::Window(window) => format!("{content}; bounded by {window}"),
         StateBound::Expiry(expiry) => format!(
             "{content}; bounded by an expiry of {}",
             exact_period(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))

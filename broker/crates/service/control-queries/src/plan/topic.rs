@@ -1,6 +1,7 @@
 //! Plans the query that defines a topic, and gives that topic the configs that its results need.
 
 use super::columns::has_policy;
+use super::mode;
 use super::planner::Planner;
 use super::reads::SourceReads;
 use super::results::{has_columns, results_mut, set_shapes};
@@ -11,10 +12,11 @@ use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
 use millrace_files::query::TopicQuery;
 use millrace_files::topic::PluginUse;
 use millrace_files::{Located, TopicFile};
-use millrace_metadata::VIEW_KEYS;
+use millrace_metadata::{MetadataVersion, Query, VIEW_KEYS};
 use millrace_model::{Message, message};
 use millrace_sql::{Place, Plan, ResultKey, TaskInput};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: &str = "retention.ms";
@@ -28,6 +30,10 @@ pub struct Surroundings {
     pub other_topics: Vec<String>,
     /// What the topic stores if it is typed.
     pub typed: Target,
+    /// The query that defines the topic so far.
+    pub running: Option<Arc<Query>>,
+    /// The metadata version of the cluster.
+    pub version: MetadataVersion,
 }
 
 /// Plans the query of a topic file without a broker. A topic that is not among `sources` has plain JSON, and so do the results.
@@ -43,6 +49,9 @@ pub fn plan_topic(file: &TopicFile, sources: &BTreeMap<String, TopicColumns>) ->
 
 /// Plans the query of a topic file, and adds the configs that its results need to the file.
 pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Planned, Problem> {
+    if let Some((written, running)) = file.query.as_mut().zip(around.running.as_deref()) {
+        mode::keep_implied_grace(written, running);
+    }
     let query = query_of(file)?;
     let name = &file.name.value;
     let formats = TopicSchemas::of(name, &file.configs());
@@ -58,8 +67,14 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         planner.settings.has_typed_results = true;
         planned = planner.plan(&Place::Topic)?;
     }
-    let target = if is_typed { around.typed } else { Target::Json };
     let place = planned.place.clone();
+    if let Some(running) = &around.running {
+        mode::check_change(&mut planner, &planned.plan, query, running, name)
+            .map_err(|reason| place.problem(reason))?;
+    }
+    mode::check_version(&mut planner, &planned.plan, around.version).map_err(|reason| place.problem(reason))?;
+    planned.definition.corrects = query.grace.is_none();
+    let target = if is_typed { around.typed } else { Target::Json };
     planned.write_to(&target, (name, name)).map_err(|reason| place.problem(reason))?;
     derive_key(&mut planned, name, &formats).map_err(|reason| place.problem(Message::own(reason)))?;
     let mut types = StoredTypes::new(&planned.plan, &planner.sources);

@@ -104,7 +104,13 @@ mod tests {
         let mut orders = TopicColumns::default();
         change(&mut orders);
         let sources = [("orders".to_owned(), orders)].into();
-        let around = Surroundings { sources, other_topics: Vec::new(), typed: Target::Json };
+        let around = Surroundings {
+            sources,
+            other_topics: Vec::new(),
+            typed: Target::Json,
+            running: None,
+            version: image.version(),
+        };
         let plan = plan_for_broker(&mut file, around).unwrap();
         let mut desired = millrace_control_plan::resolve(vec![file], &image, &[], &[]).unwrap().remove(0);
         add_queries(&mut desired, (Some(plan), Vec::new()), &image, &[], &[]).unwrap();

@@ -22,7 +22,7 @@ mod stored;
 
 pub use crate::plugin_use::Query;
 pub use crate::sql_text::SqlText;
-pub use stored::{CalledFunction, Definition, PluginTable, plugin_tables};
+pub use stored::{CalledFunction, Definition, IMPLIED_GRACE, PluginTable, grace_of, has_waiting_step, plugin_tables};
 
 use crate::component::{self, Component};
 use crate::document::{Located, Section};

@@ -2,11 +2,16 @@
 //!
 //! The query of a topic has it as its `definition`. An attached one has it in the config of its first step, under `query`.
 
-use millrace_metadata::Attachment;
+use millrace_config::units;
+use millrace_metadata::{Attachment, Query};
 use millrace_model::IntoOrdered as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The grace period of a stored query that neither [corrects](Definition::corrects) its results nor names one.
+pub const IMPLIED_GRACE: Duration = Duration::from_secs(1);
 
 /// A query as its file has it. The metadata stores this as JSON, so it can only gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +29,9 @@ pub struct Definition {
     pub configs: BTreeMap<String, String>,
     /// The columns that it reads and writes. Only the code that plans queries reads this.
     pub types: Value,
+    /// Whether it defines a topic, and was planned without a grace period.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub corrects: bool,
 }
 
 /// The keys of a `[[function]]` that its attachment does not have.
@@ -50,8 +58,13 @@ pub struct PluginTable<'a> {
 
 impl Definition {
     /// Returns that of the query of a topic.
-    pub fn of_topic(query: &millrace_metadata::Query) -> Self {
+    pub fn of_topic(query: &Query) -> Self {
         serde_json::from_str(&query.definition).unwrap_or_default()
+    }
+
+    /// Returns true if the query of a topic was planned with the [`IMPLIED_GRACE`].
+    pub fn implies_grace(&self) -> bool {
+        !self.corrects && !self.keys.contains_key("grace")
     }
 
     /// Returns that of an attached query, if this is its first step.
@@ -72,6 +85,22 @@ impl Definition {
         let called = self.steps.iter().zip(steps).filter_map(|(function, step)| Some((function.clone()?, step)));
         called.map(|entry| (entry.0.name.clone(), entry)).into_map()
     }
+}
+
+/// Returns the grace period of the query of a topic. One that it does not name counts only if a step waits for it.
+pub fn grace_of(query: &Query) -> Option<Duration> {
+    let definition = Definition::of_topic(query);
+    if definition.implies_grace() {
+        return has_waiting_step(query).then_some(IMPLIED_GRACE);
+    }
+    units::duration(definition.keys.get("grace")?.as_str()?).ok()
+}
+
+/// Returns true if a step of a query with a grace period holds its rows or its windows for some time.
+pub fn has_waiting_step(query: &Query) -> bool {
+    let steps = query.attachments().filter(|step| millrace_secrets::is_query_step(&step.config));
+    let mut configs = steps.filter_map(|step| serde_json::from_str::<Value>(&step.config).ok());
+    configs.any(|config| config.pointer("/step/grace").and_then(Value::as_i64) > Some(0))
 }
 
 /// Divides the attachments of a topic among the tables of its file.
