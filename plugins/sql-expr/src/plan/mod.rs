@@ -15,8 +15,8 @@ use crate::json::{Field, Shape};
 use crate::{Direction, Expr};
 use serde::{Deserialize, Serialize};
 pub use stateful::{
-    Aggregate, AggregateCall, Bound, Extreme, Frame, Interval, Join, JoinKind, Over, OverCall, Rank, Sessions, Sorted,
-    Stateful, TemporalJoin, UpdatedExtreme,
+    Aggregate, AggregateCall, Bound, Extreme, Frame, Interval, Join, JoinKind, JoinTimes, Over, OverCall, Rank,
+    Sessions, Sorted, Stateful, TemporalCorrections, TemporalJoin, UpdatedExtreme,
 };
 
 /// The header with the order-preserving bytes of [`Results::order`].

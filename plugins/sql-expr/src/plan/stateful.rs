@@ -139,6 +139,20 @@ pub struct Join {
     /// Whether the fault policy skips records. Updates then arrive in halves, unless they are from before it was set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_faults: bool,
+    /// Without an interval, the times by which it stores its rows. No row waits for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub times: Option<JoinTimes>,
+}
+
+/// The times of a join that takes rows in any order, and retractions. A pair has the later timestamp of its two records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinTimes {
+    /// The time column of each side, counted within that side. A side without one is a table, which is kept whole.
+    pub columns: [Option<usize>; 2],
+    /// The `lower` and the `upper` bound of an [`Interval`], if both sides have a time. A null time then matches nothing.
+    pub bounds: Option<[i64; 2]>,
+    /// Whether a full state frees the earliest rows. A row is late if its time plus the grace period is behind the floor.
+    pub has_floor: bool,
 }
 
 /// Which rows a join yields.
@@ -188,6 +202,19 @@ pub struct TemporalJoin {
     pub condition: Option<Expr>,
     /// Whether the right side has retractions. Otherwise each of its rows replaces the one of its key.
     pub retracts: bool,
+    /// With this, no row waits, and a version corrects the results of the left rows that it covers. Those can be retracted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub corrections: Option<TemporalCorrections>,
+}
+
+/// How a [`TemporalJoin`] corrects its results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TemporalCorrections {
+    /// The right column with the time of a version, in place of its timestamp. Each right row then replaces the previous one
+    /// of its key, and a retraction takes a version back as if it had never been there.
+    pub version: Option<usize>,
+    /// As for [`JoinTimes`]. The latest version of a key is never freed.
+    pub has_floor: bool,
 }
 
 /// Yields the first rows of each key. Ties are ordered by the other columns.

@@ -48,7 +48,7 @@ const MEMBERS_PER_CHECK: usize = 32;
 const LONG_AGO: i64 = i64::MIN;
 
 /// A page of entries ends with the one that gives it this size.
-const PAGE_BYTES: usize = 1 << 20;
+pub const PAGE_BYTES: usize = 1 << 20;
 
 /// An entry whose time has come.
 pub struct Waiting {

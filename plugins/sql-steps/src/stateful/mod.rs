@@ -4,6 +4,7 @@
 //! whether a row is late. So it does not matter how long after its time a result is taken from the state.
 
 mod aggregate;
+mod as_of;
 mod current;
 mod distinct;
 mod entries;
@@ -101,7 +102,10 @@ impl StatefulStep {
             Stateful::Over(over) => Box::new(over),
             Stateful::Sorted(sorted) => Box::new(sorted),
             Stateful::Join(join) => Box::new(join::Joiner::new(join)?),
-            Stateful::TemporalJoin(join) => Box::new(temporal::TemporalJoiner::new(join)?),
+            Stateful::TemporalJoin(join) => match join.corrections {
+                Some(corrections) => Box::new(as_of::AsOfJoiner::new(join, corrections)?),
+                None => Box::new(temporal::TemporalJoiner::new(join)?),
+            },
         };
         if any_order && expiry.is_none() && operator.delay().is_none() {
             inputs::declare_any_order();

@@ -104,6 +104,7 @@ fn join(kind: JoinKind, interval: Option<Interval>) -> Stateful {
         lasting_side: None,
         appends: [false; 2],
         skips_faults: true,
+        times: None,
     })
 }
 
@@ -261,9 +262,13 @@ fn a_longer_grace_period_reopens_no_window_and_counts_no_value_again() {
     assert_eq!(entries(), 0);
 }
 
+const fn temporal_join(retracts: bool) -> TemporalJoin {
+    TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts, corrections: None }
+}
+
 #[test]
 fn a_version_does_not_begin_before_the_one_that_it_replaces() {
-    let join = TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts: true };
+    let join = temporal_join(true);
     let mut run = Run::new(Stateful::TemporalJoin(join), None);
     run.step.grace = 100;
     run.send(1, [1, 0], true);
@@ -278,7 +283,7 @@ fn a_version_does_not_begin_before_the_one_that_it_replaces() {
 
 #[test]
 fn a_row_that_is_behind_gets_no_version_from_after_its_time() {
-    let join = TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts: false };
+    let join = temporal_join(false);
     let mut run = Run::new(Stateful::TemporalJoin(join), None);
     run.send(1, [1, 100], true);
     run.rows(200);
@@ -290,7 +295,7 @@ fn a_row_that_is_behind_gets_no_version_from_after_its_time() {
 #[test]
 fn rows_and_versions_that_are_behind_at_one_time_take_their_turns_by_their_own_times() {
     for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
-        let join = TemporalJoin { keys: 1, time: 1, width: 2, kind: JoinKind::Inner, condition: None, retracts: false };
+        let join = temporal_join(false);
         let mut run = Run::new(Stateful::TemporalJoin(join), None);
         run.send(1, [2, 200], true);
         for (port, time) in order.map(|at| [(1, 120), (0, 150), (1, 180)][at]) {

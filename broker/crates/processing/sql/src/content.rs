@@ -136,6 +136,11 @@ impl Content {
         let method = match join.method {
             Method::Interval { clocks, lower, upper } => hash(&(clocks.map(|it| content.clock(it)), lower, upper)),
             Method::Temporal { clock, version } => hash(&(content.clock(clock), content.list(version))),
+            Method::Ranged { times, bounds } => hash(&(content.list(times), bounds)),
+            Method::WithTable { clock } => hash(&clock.map(|clock| content.clock(clock))),
+            Method::AsOf { clock, version, has_floor } => {
+                hash(&(content.clock(clock), content.list(version), has_floor))
+            }
             Method::Regular | Method::LookUp => 0,
         };
         let keys = content.list(join.keys.iter().flat_map(|pair| <[Id; 2]>::from(*pair)));

@@ -86,6 +86,9 @@ fn details(config: &StepConfig) -> Vec<String> {
     details.extend((config.grace > 0).then(|| format!("grace {}", config.grace)));
     details.extend((config.stateful.is_some() && !config.any_order).then(|| "ordered".to_owned()));
     if let Some(Stateful::Join(join)) = &config.stateful {
+        let bounds = join.times.and_then(|times| times.bounds);
+        details.extend(bounds.map(|[lower, upper]| format!("ranges {lower}..={upper}")));
+        details.extend(join.times.filter(|times| times.has_floor).map(|_| "floor".to_owned()));
         details.extend(join.interval.map(|it| format!("{}..={}", it.lower, it.upper)));
         details.extend(config.expiry.and(join.lasting_side).map(|side| format!("side {side} lasts")));
     }

@@ -66,6 +66,7 @@ pub(crate) struct Scan {
     pub key_bytes: Id,
     pub value_bytes: Id,
     pub timestamp: Id,
+    pub partition: Id,
     pub offset: Id,
     /// The columns of `*`, if they are declared.
     pub declared: Option<Vec<Id>>,
@@ -161,8 +162,14 @@ pub(crate) enum Method {
     Regular,
     /// The right time minus the left one is from `lower` to `upper` milliseconds, so old rows can be dropped.
     Interval { clocks: [Clock; 2], lower: i64, upper: i64 },
+    /// It keeps all rows like a regular join, but by their times, whose difference has these bounds.
+    Ranged { times: [Id; 2], bounds: [i64; 2] },
+    /// A regular join of rows with windows and a table on the right. With a clock, it frees the earliest left rows.
+    WithTable { clock: Option<Clock> },
     /// A left row gets the right rows that were current at its time. `version` is the `_timestamp` of the right side.
     Temporal { clock: Clock, version: Option<Id> },
+    /// The same in a query that corrects its results. `version` is as in [`sql_expr::plan::TemporalCorrections`].
+    AsOf { clock: Clock, version: Option<Id>, has_floor: bool },
     /// A left row gets the right rows that are current when it is read. It becomes an [`Op::LookUp`].
     LookUp,
 }
@@ -371,7 +378,9 @@ impl Node {
             Core::Scan(scan) => scan.time.iter().collect(),
             Core::Union(_, branches) => branches.iter().flat_map(Self::times).collect(),
             Core::Keyed(keyed) => keyed.input.times(),
-            Core::Join(join) if matches!(join.method, Method::Temporal { .. }) => join.left.times(),
+            Core::Join(join) if matches!(join.method, Method::Temporal { .. } | Method::AsOf { .. }) => {
+                join.left.times()
+            }
             Core::Join(join) => [join.left.times(), join.right.times()].concat(),
         }
     }
@@ -440,6 +449,14 @@ impl Join {
     /// Returns for each side whether its rows without a partner are results.
     pub fn preserves(&self) -> [bool; 2] {
         [matches!(self.kind, JoinKind::Left | JoinKind::Full | JoinKind::Anti), preserves_right(self.kind)]
+    }
+
+    /// Returns true if it frees rows by their times, and so does not use the query's expiry.
+    pub const fn frees_by_time(&self) -> bool {
+        matches!(
+            self.method,
+            Method::Interval { .. } | Method::WithTable { clock: Some(_) } | Method::AsOf { has_floor: true, .. }
+        )
     }
 
     pub fn into_node(self) -> Node {

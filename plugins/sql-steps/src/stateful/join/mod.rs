@@ -2,6 +2,7 @@
 
 mod interval;
 mod regular;
+mod times;
 
 use super::entries::Waiting;
 use super::{Context, StatefulOperator};
@@ -23,6 +24,7 @@ struct Stored {
     /// The number of partners of each, if the results depend on it.
     partners: i64,
     timestamp: i64,
+    /// In a join with a floor, the time with which the rows are held.
     expires: i64,
 }
 
@@ -59,6 +61,10 @@ impl StatefulOperator for Joiner {
     fn process(&self, record: &Record, delta: Delta, context: &mut Context) -> Outcome {
         let (side, timestamp) = (usize::from(delta.port), record.timestamp());
         let Some(interval) = &self.join.interval else {
+            if self.is_behind_floor(side, &mut delta.changes.iter(), context) {
+                context.note_row(false);
+                return Ok(());
+            }
             return self.begin_jobs(side, delta.changes, timestamp, context);
         };
         delta.changes.iter().try_for_each(|it| self.add_in_interval(interval, (side, &it.row), timestamp, context))

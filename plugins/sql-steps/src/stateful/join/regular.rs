@@ -7,9 +7,12 @@
 //! | `SIDE KEY BUNDLE NUMBER` | rows that have come together, and that nothing can change or remove |
 //! | `q NUMBER` | a [`Job`] |
 //!
+//! With [bounds on time](super::times), a `TIME` precedes each `ROW`.
+//!
 //! One row can have more partners than a call can handle. It then continues in calls without records, and later rows wait behind it.
 
-use super::{Joiner, NEVER, SIDES, Stored, entry_name, pair};
+use super::times::Places;
+use super::{Joiner, NEVER, Stored, entry_name, pair};
 use crate::Outcome;
 use crate::rows::{self, FOREIGN, RowChange, number_bytes, read_number};
 use crate::stateful::{Context, ROWS_PER_CALL, entries};
@@ -22,6 +25,9 @@ const BUNDLE: &[u8] = &[u8::MAX; 2];
 const MOST_ROWS: usize = 50;
 /// So many bytes of a pair are as much work for a call as a further row.
 const BYTES_PER_ROW: usize = 4 << 10;
+/// The record of such a job is committed, so it cannot become a late one.
+const OVERTAKEN: &str = "the state was full, and has freed the partners of a row while that was being joined; raise \
+                         `state`, and reset the query";
 
 impl Stored {
     /// Returns an entry that has a row.
@@ -33,21 +39,9 @@ impl Stored {
         let earlier = context.state.first_key(&name, &entries::after(&name));
         earlier.map(|name| Self::get(&name, context).map(|stored| (name, stored))).transpose()
     }
-
-    /// Adds a row. Equal rows share an entry if they have the same fate, and if one call can yield them all.
-    fn insert(mut self, name: &[u8], context: &mut Context) -> Outcome {
-        let earlier = Self::get(name, context)?;
-        if (earlier.partners, earlier.expires) == (self.partners, self.expires) && earlier.count < MOST_ROWS as i64 {
-            self.count += earlier.count;
-        } else if earlier.count > 0 {
-            earlier.put(&[name, &context.next_sequence()?].concat(), context);
-        }
-        self.put(name, context);
-        Ok(())
-    }
 }
 
-/// Changes of one side and one key, and how far their partners have been found.
+/// Changes of one side, one key and one time, and how far their partners have been found.
 struct Job {
     side: usize,
     timestamp: i64,
@@ -98,12 +92,15 @@ impl Joiner {
     ) -> Outcome {
         let expiry = context.step.expiry.filter(|_| self.join.lasting_side != Some(side));
         let expires = expiry.map_or(NEVER, |expiry| context.state.record_time().saturating_add(expiry));
-        let runs = entries::runs(&changes, self.join.keys).flat_map(|run| run.chunks(MOST_ROWS));
+        let runs = entries::runs(&changes, self.join.keys)
+            .flat_map(|run| run.chunk_by(|one, other| self.time(side, &one.row) == self.time(side, &other.row)))
+            .flat_map(|run| run.chunks(MOST_ROWS));
         let (lengths, mut has_queue) = (Vec::from_iter(runs.map(<[_]>::len)), first_job(context).is_some());
         let must_pass = self.join.skips_faults && changes.iter().any(|change| !change.is_insertion);
         let mut changes = changes.into_iter().map(|change| (change, 0));
         for length in lengths {
-            let changes = changes.by_ref().take(length).collect();
+            let changes: Vec<_> = changes.by_ref().take(length).collect();
+            let expires = self.held_until(side, &changes[0].0.row, context).unwrap_or(expires);
             let mut job = Job { side, timestamp, expires, next: Vec::new(), changes, must_pass };
             has_queue = has_queue || !self.advance(&mut job, context)?;
             if has_queue {
@@ -118,6 +115,9 @@ impl Joiner {
     pub(super) fn continue_job(&self, context: &mut Context) -> Outcome {
         let Some((name, value)) = first_job(context) else { return Ok(()) };
         let mut job = Job::read(&value)?;
+        if self.is_behind_floor(job.side, &mut job.changes.iter().map(|(change, _)| change), context) {
+            return Err(OVERTAKEN.to_owned());
+        }
         if self.advance(&mut job, context)? {
             context.state.delete(name)
         } else {
@@ -130,16 +130,16 @@ impl Joiner {
     /// Joins the changes of a job with a page of partners. Returns true if the job is done.
     fn advance(&self, job: &mut Job, context: &mut Context) -> Outcome<bool> {
         let side = job.side;
-        let Some(own) = self.prefix(side, &job.changes[0].0.row) else {
+        let Some(Places { own, first_partner, after_partners, row_start }) = self.places(side, &job.changes[0].0.row)
+        else {
             job.changes.iter().for_each(|(it, _)| self.emit_alone((side, &it.row), false, it.weight(), context));
             return Ok(true);
         };
-        let others = entries::retagged(SIDES[1 - side], &own);
         if job.next.is_empty() {
             self.remove_retracted(job, &own, context)?;
-            job.next.clone_from(&others);
+            job.next = first_partner;
         }
-        let (page, next) = context.page(&job.next, &entries::after(&others));
+        let (page, next) = context.page(&job.next, &after_partners);
         // Only many partners can make too much of the job's own rows.
         let own_bytes = if page.len() > 1 { job.bytes().len() / job.changes.len().max(1) } else { 0 };
         for [name, value] in page {
@@ -147,7 +147,7 @@ impl Joiner {
                 job.next = name;
                 return Ok(false);
             }
-            let (mut row, mut value, before) = (&name[others.len()..], &value[..], context.rows);
+            let (mut row, mut value, before) = (&name[row_start..], &value[..], context.rows);
             let bytes = own_bytes + name.len() + value.len() / MOST_ROWS;
             if !row.starts_with(BUNDLE) {
                 self.join_partner(job, &name, (&rows::read_row(&mut row)?, Stored::read(&mut value)?), context)?;
@@ -168,7 +168,8 @@ impl Joiner {
     /// Adds the new rows of a job to the state. `own` is the beginning of their entries.
     fn store(&self, job: &Job, own: &[u8], context: &mut Context) -> Outcome {
         let side = job.side;
-        if job.changes.len() > 1 && job.expires == NEVER && self.join.appends[side] && !self.counts_partners(side) {
+        let is_fixed = job.expires == NEVER && self.join.appends[side] && !self.counts_partners(side);
+        if job.changes.len() > 1 && is_fixed && self.join.times.is_none() {
             let (name, mut value) = ([own, BUNDLE, &context.next_sequence()?].concat(), Vec::with_capacity(1024));
             job.changes.iter().for_each(|(change, _)| rows::write_row(&change.row, &mut value));
             context.state.put(name, value);
@@ -177,9 +178,21 @@ impl Joiner {
         for (change, partners) in job.changes.iter().filter(|(change, _)| change.is_insertion) {
             let partners = if self.counts_partners(side) { *partners } else { 0 };
             let added = Stored { count: 1, partners, timestamp: job.timestamp, expires: job.expires };
-            added.insert(&entry_name(own.to_vec(), &change.row), context)?;
+            self.insert(added, &entry_name(own.to_vec(), &change.row), context)?;
             self.emit_alone((side, &change.row), partners > 0, 1, context);
         }
+        Ok(())
+    }
+
+    /// Adds a row. Equal rows share an entry if they have the same fate, and if one call can yield them all.
+    fn insert(&self, mut added: Stored, name: &[u8], context: &mut Context) -> Outcome {
+        let earlier = Stored::get(name, context)?;
+        if (earlier.partners, earlier.expires) == (added.partners, added.expires) && earlier.count < MOST_ROWS as i64 {
+            added.count += earlier.count;
+        } else if earlier.count > 0 {
+            self.save(earlier, &[name, &context.next_sequence()?].concat(), context);
+        }
+        self.save(added, name, context);
         Ok(())
     }
 
@@ -189,7 +202,7 @@ impl Joiner {
             if !change.is_insertion {
                 let name = entry_name(own.to_vec(), &change.row);
                 let Some((name, stored)) = Stored::find(name, context)? else { continue };
-                Stored { count: stored.count - 1, ..stored }.put(&name, context);
+                self.save(Stored { count: stored.count - 1, ..stored }, &name, context);
                 self.emit_alone((job.side, &change.row), stored.partners > 0, -1, context);
             }
             job.changes.push((change, partners));
@@ -224,11 +237,15 @@ impl Joiner {
             context.rows = context.rows.max(before + 1);
         }
         if partners != stored.partners && self.counts_partners(1 - job.side) {
-            Stored { partners, ..stored }.put(name, context);
+            self.save(Stored { partners, ..stored }, name, context);
             if (partners > 0) != (stored.partners > 0) {
                 self.emit_alone((1 - job.side, other), stored.partners > 0, -stored.count, context);
                 self.emit_alone((1 - job.side, other), partners > 0, stored.count, context);
             }
+        }
+        // Each partner gets a record of its own, so that a later step can find the results of one time late by themselves.
+        if self.join.times.is_some() {
+            context.flush(Some(job.timestamp.max(stored.timestamp)))?;
         }
         Ok(())
     }

@@ -180,6 +180,7 @@ impl<'a> Planner<'a> {
             key_bytes,
             value_bytes,
             timestamp,
+            partition,
             offset,
             declared,
             time: None,

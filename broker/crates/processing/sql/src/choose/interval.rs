@@ -3,9 +3,9 @@
 use crate::Planner;
 use crate::columns::WindowKind;
 use crate::exprs::{
-    comparison, flipped, is_not_null, is_timestamp, shifted, untyped, used_columns, without_implicit_cast,
+    comparison, flipped, is_not_null, is_timestamp, or_epoch, shifted, untyped, used_columns, without_implicit_cast,
 };
-use crate::tree::{Clock, Join, Method, Node, Op};
+use crate::tree::{Clock, Core, Join, Method, Node, Op};
 use sql_expr::{Comparison, Expr, Interval, Operation};
 
 /// Maximum number of pairs of times that are tried for a join.
@@ -44,9 +44,14 @@ impl Planner<'_> {
     /// Makes the join an interval join if it can be one.
     pub(super) fn choose_interval(&mut self, join: &mut Join) {
         let mut failure = None;
+        let mut without_clocks = None;
         for Bounds { times: [left_time, right_time], lower, upper } in self.candidates(join) {
             let (Some(lower), Some(upper)) = (lower, upper) else { continue };
             compare_as_times(&mut join.conditions, &left_time, &right_time);
+            if join.left.covers(&left_time, &self.columns) && join.right.covers(&right_time, &self.columns) {
+                without_clocks
+                    .get_or_insert_with(|| ([left_time.clone(), right_time.clone()], [lower, upper.max(lower)]));
+            }
             // An attempt adds operators to both sides, so it works on copies until both have a clock.
             let mut left = join.left.clone();
             let mut right = join.right.clone();
@@ -64,6 +69,12 @@ impl Planner<'_> {
                 (Err(reason), _) | (_, Err(reason)) => failure = Some(reason),
             }
         }
+        // The rows cannot be freed, but the bounds still say where the partners of a row are.
+        if let Some(([left_time, right_time], bounds)) = without_clocks.filter(|_| self.corrects()) {
+            let left_time = join.left.compute(untyped(left_time), None, &mut self.columns);
+            let right_time = join.right.compute(untyped(right_time), None, &mut self.columns);
+            join.method = Method::Ranged { times: [left_time, right_time], bounds };
+        }
         if let Some(reason) = failure.filter(|_| !self.reads_stored_records()) {
             self.warn(join.span, format!("the join keeps all rows despite its bounds on time, because {reason}"));
         }
@@ -78,7 +89,34 @@ impl Planner<'_> {
         if !is_preserved && !is_never_null {
             side.ops.push(Op::Filter(is_not_null(Expr::Column(time))));
         }
-        self.clock(side, time)
+        let clock = self.clock(side, time)?;
+        if is_preserved && !is_never_null && self.corrects() {
+            self.admit_null_times(side);
+        }
+        Ok(clock)
+    }
+
+    /// Lets the scans pass on rows without a time, which are results of an outer join. Their timestamp is 0.
+    fn admit_null_times(&mut self, node: &mut Node) {
+        match &mut node.core {
+            Core::Union(_, branches) => branches.iter_mut().for_each(|branch| self.admit_null_times(branch)),
+            Core::Keyed(keyed) => self.admit_null_times(&mut keyed.input),
+            Core::Join(join) => {
+                self.admit_null_times(&mut join.left);
+                self.admit_null_times(&mut join.right);
+            }
+            Core::Scan(_) => {
+                if let Some(at) = node.ops.iter().rposition(|op| matches!(op, Op::SetTime(_)))
+                    && let Op::SetTime(time) = node.ops.remove(at)
+                {
+                    let later = node.ops.split_off(at);
+                    let value = or_epoch(&Expr::Column(time)).unwrap_or(Expr::Column(time));
+                    let time = node.compute(untyped(value), None, &mut self.columns);
+                    node.ops.push(Op::SetTime(time));
+                    node.ops.extend(later);
+                }
+            }
+        }
     }
 
     /// Returns the pairs of times whose difference has both a lower and an upper bound.

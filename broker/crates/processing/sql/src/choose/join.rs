@@ -3,17 +3,18 @@
 use crate::bind::Tags;
 use crate::columns::Id;
 use crate::exprs::{TRUE, is_not_null, untyped, used_columns};
-use crate::tree::{Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
+use crate::tree::{Clock, Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
 use crate::{Place, Planner, SqlError};
 use sql_expr::plan::JoinKind;
 use sql_expr::{Comparison, Expr, Operation, Type};
 use std::rc::Rc;
 
-const AS_OF: &str = "FOR SYSTEM_TIME AS OF";
+pub(super) const AS_OF: &str = "FOR SYSTEM_TIME AS OF";
 
 impl Planner<'_> {
     pub(super) fn choose_join(&mut self, mut join: Join, is_windowed: bool) -> Result<Node, SqlError> {
         self.choose(&mut join.left, is_windowed)?;
+        let has_final_versions = self.has_final_versions(&join);
         self.choose(&mut join.right, is_windowed)?;
         if matches!(join.method, Method::Regular) && !self.choose_look_up(&mut join, is_windowed) {
             self.choose_interval(&mut join);
@@ -29,9 +30,22 @@ impl Planner<'_> {
         let ops = match join.method {
             Method::LookUp if join.left.traits.retracts => return self.look_up_from_table(join),
             Method::LookUp => return Ok(look_up(join)),
-            Method::Temporal { clock, version } => self.choose_temporal(&mut join, clock.time, version)?,
-            Method::Regular | Method::Interval { .. } => Vec::new(),
+            Method::Temporal { clock, version } => {
+                let version = self.unwrap_latest_rows(&mut join).or(version);
+                if self.corrects() {
+                    self.choose_as_of(&mut join, clock.time, version, has_final_versions)?;
+                } else {
+                    self.choose_temporal(&mut join, clock.time, version)?;
+                }
+                self.filters_after_temporal(&mut join)?
+            }
+            _ => Vec::new(),
         };
+        // The key of a hash would need a state that no floor frees.
+        if self.corrects() && !matches!(join.method, Method::Regular) && retracts(&join) {
+            self.identify_rows(&mut join.left);
+            self.identify_rows(&mut join.right);
+        }
         Ok(Node { traits: self.join_traits(&join), ops, ..join.into_node() })
     }
 
@@ -82,20 +96,31 @@ impl Planner<'_> {
     }
 
     /// Lets a windowed stream look up a compacted topic, because windows could not close if the topic updated their
-    /// rows. Returns true if the join is a look-up now.
-    fn choose_look_up(&self, join: &mut Join, is_windowed: bool) -> bool {
+    /// rows. Where results are corrected, it is joined with the table instead. Returns true if it has chosen either.
+    fn choose_look_up(&mut self, join: &mut Join, is_windowed: bool) -> bool {
         let is_table = |side: &Node| matches!(&side.core, Core::Scan(scan) if scan.is_table);
-        let is_stream = |side: &Node| !side.traits.retracts && (is_windowed || self.has_windows(side));
+        let can_be_stream = |side: &Node| if self.corrects() { !is_table(side) } else { !side.traits.retracts };
+        let is_stream = |side: &Node| can_be_stream(side) && (is_windowed || self.has_windows(side));
         // A look-up has its table on the right side.
         if is_table(&join.left) && is_stream(&join.right) && matches!(join.kind, JoinKind::Inner | JoinKind::Right) {
             std::mem::swap(&mut join.left, &mut join.right);
             join.kind = if join.kind == JoinKind::Right { JoinKind::Left } else { JoinKind::Inner };
         }
         let looks_up = is_table(&join.right) && is_stream(&join.left) && !preserves_right(join.kind);
-        if looks_up {
+        if looks_up && self.corrects() {
+            join.method = Method::WithTable { clock: self.window_clock(&mut join.left) };
+        } else if looks_up {
             join.method = Method::LookUp;
         }
         looks_up
+    }
+
+    /// Returns the clock of the last windows that the rows have got. If they get them only later, the operator that uses
+    /// those gives the join its clock.
+    fn window_clock(&mut self, rows: &mut Node) -> Option<Clock> {
+        let is_end = |id: &Id| self.columns[*id].window.as_ref().is_some_and(|window| window.end == *id);
+        let end = (0..self.columns.count()).filter(is_end).rfind(|id| rows.has(*id, &self.columns))?;
+        self.floor_clock(rows, end)
     }
 
     fn has_windows(&self, node: &Node) -> bool {
@@ -132,19 +157,27 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the filters that must follow the join, whose own condition must not be able to fail.
-    fn choose_temporal(&mut self, join: &mut Join, time: Id, version: Option<Id>) -> Result<Vec<Op>, SqlError> {
+    /// Lets the left rows of a temporal join wait for their versions.
+    fn choose_temporal(&mut self, join: &mut Join, time: Id, version: Option<Id>) -> Result<(), SqlError> {
         let mut clock = self.require_clock(&mut join.left, time, AS_OF, join.span)?;
         self.require_versions(join)?;
         // A left row waits until the versions up to its time have arrived, so the greater lag of the two sides counts.
-        if let Some((versions, time)) = self.versions(&mut join.right, version) {
-            let time = self.time_column(versions, self.columns.typed(time), join.span)?;
-            let timing = self.trace(versions, &Expr::Column(time));
-            let timing = timing.map_err(|reason| self.not_in_order(time, AS_OF, reason, join.span))?;
-            clock.timing.lag = clock.timing.lag.max(timing.lag);
-        }
-        clock.timing.lag = clock.timing.lag.max(self.grace());
+        let lag_of_versions = self.time_versions(join, version)?;
+        clock.timing.lag = clock.timing.lag.max(lag_of_versions).max(self.grace());
         join.method = Method::Temporal { clock, version };
+        Ok(())
+    }
+
+    /// Makes the time of each version the timestamp of its record, and returns the lag of that time.
+    pub(super) fn time_versions(&mut self, join: &mut Join, version: Option<Id>) -> Result<i64, SqlError> {
+        let Some((versions, time)) = self.versions(&mut join.right, version) else { return Ok(0) };
+        let time = self.time_column(versions, self.columns.typed(time), join.span)?;
+        let timing = self.trace(versions, &Expr::Column(time));
+        timing.map(|timing| timing.lag).map_err(|reason| self.not_in_order(time, AS_OF, reason, join.span))
+    }
+
+    /// Returns the filters that must follow a temporal join, whose own condition must not be able to fail.
+    fn filters_after_temporal(&mut self, join: &mut Join) -> Result<Vec<Op>, SqlError> {
         let mut conditions = std::mem::take(&mut join.conditions);
         if join.kind == JoinKind::Inner {
             return Ok(conditions.into_iter().map(Op::Filter).collect());
@@ -162,7 +195,7 @@ impl Planner<'_> {
     }
 
     /// Refuses a table whose versions can be gone before the query has read them. An ad hoc query takes what is there.
-    fn require_versions(&mut self, join: &Join) -> Result<(), SqlError> {
+    pub(super) fn require_versions(&mut self, join: &Join) -> Result<(), SqlError> {
         let Core::Scan(scan) = &join.right.core else { return Ok(()) };
         if !self.request.catalog.sources.get(&scan.topic).is_some_and(|source| source.loses_versions) {
             return Ok(());
@@ -218,33 +251,58 @@ impl Planner<'_> {
         let left = &join.left.traits;
         let right = &join.right.traits;
         let record_key = left.record_key.clone().filter(|_| !preserves_right(join.kind));
-        if !matches!(join.method, Method::Regular) {
+        let is_final = match join.method {
+            Method::Interval { .. } => !self.corrects() || !retracts(join),
+            _ => matches!(join.method, Method::Temporal { .. }),
+        };
+        if is_final {
             return Traits { record_key, ..Traits::default() };
         }
+        let is_regular = matches!(join.method, Method::Regular);
+        let has_one_version =
+            matches!(join.method, Method::AsOf { version, .. } if version.is_some() || !right.retracts);
         let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
         // If a row has at most one partner, the unique key of its own side is unique in the results too.
         let matches_once =
             |side: &Traits, keys| side.unique_key.as_ref().is_some_and(|unique| self.columns.determines(keys, unique));
         let unique_key = match join.kind {
             Semi | Anti => left.unique_key.clone(),
-            Inner | Left if matches_once(right, &right_keys) => left.unique_key.clone(),
+            Inner | Left if has_one_version || matches_once(right, &right_keys) => left.unique_key.clone(),
             Inner | Right if matches_once(left, &left_keys) => right.unique_key.clone(),
-            // Two rows without a partner can both have only nulls in their keys.
-            Full => None,
-            Inner | Left | Right => left.unique_key.clone().zip(right.unique_key.clone()).map(|(a, b)| [a, b].concat()),
+            // Two rows without a partner can both have only nulls in their keys, unless one is a record with an offset.
+            Full if is_regular || left.retracts && right.retracts => None,
+            Inner | Left | Right | Full => {
+                left.unique_key.clone().zip(right.unique_key.clone()).map(|(a, b)| [a, b].concat())
+            }
         };
         // If the unique key determines the join key, all changes of a result come from one partition, and so in order.
-        let is_determined = |keys| unique_key.as_ref().is_some_and(|unique| self.columns.determines(unique, keys));
-        let stays_in_partition = (join.kind != Right && is_determined(&left_keys))
-            || (matches!(join.kind, Inner | Right) && is_determined(&right_keys));
+        let is_determined = |side: &Node, keys: &[Id]| {
+            unique_key.as_ref().is_some_and(|unique| {
+                self.columns.determines(unique, keys) || !is_regular && self.follow_from_records(side, unique, keys)
+            })
+        };
+        let stays_in_partition = match join.kind {
+            Left | Semi | Anti => is_determined(&join.left, &left_keys),
+            Right => is_determined(&join.right, &right_keys),
+            Inner => is_determined(&join.left, &left_keys) || is_determined(&join.right, &right_keys),
+            Full => is_determined(&join.left, &left_keys) && is_determined(&join.right, &right_keys),
+        };
         Traits {
-            retracts: left.retracts || right.retracts || !matches!(join.kind, Inner | Semi),
+            retracts: retracts(join),
             is_racy: left.is_racy || right.is_racy || !stays_in_partition,
             unique_key,
             // The state would have to keep the key with each row, without a bound.
             record_key: None,
         }
     }
+}
+
+/// Returns true if a join that lets no row wait can take results back.
+const fn retracts(join: &Join) -> bool {
+    join.left.traits.retracts
+        || join.right.traits.retracts
+        || !matches!(join.kind, JoinKind::Inner | JoinKind::Semi)
+        || matches!(join.method, Method::AsOf { .. })
 }
 
 /// Turns a join into an operator of its left side, which looks up a table that the right side fills.

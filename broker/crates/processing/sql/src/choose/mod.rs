@@ -4,7 +4,9 @@
 //! operators update their results, which means that they retract earlier rows. In a query without a grace period, they
 //! do so with a clock, too, which then only decides what they free when their state is full.
 
+mod as_of;
 mod extreme;
+mod identity;
 mod interval;
 mod join;
 mod over;

@@ -249,7 +249,17 @@ impl Planner<'_> {
                 if is_left { (left, held, 0) } else { (right, held, spreads.into_iter().fold(reach, capped_sum)) }
             }
             // The rows of a stream keep their times when a table changes their partners.
-            Method::Regular if self.corrects() => {
+            Method::WithTable { clock: None } if is_left => {
+                let timing = self.trace(&mut join.left, time)?;
+                let time = join.left.compute(untyped(time.clone()), None, &mut self.columns);
+                join.method = Method::WithTable { clock: Some(Clock { time, timing }) };
+                return Ok(timing);
+            }
+            // A version has a time of its own, and is joined with rows of any later time.
+            Method::AsOf { .. } if !is_left => return Err(JOINED),
+            Method::Regular | Method::Ranged { .. } | Method::WithTable { .. } | Method::AsOf { .. }
+                if self.corrects() =>
+            {
                 return self.trace_leniently(if is_left { &mut join.left } else { &mut join.right }, time);
             }
             _ => return Err(JOINED),

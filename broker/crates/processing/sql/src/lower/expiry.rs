@@ -3,7 +3,7 @@
 //! A table is kept whole anyway, so what is computed only from tables does not expire. Nor does an aggregate that can
 //! get the retraction of a row that it has forgotten, because it would subtract that from the sum of other rows.
 
-use crate::tree::{Core, Join, Keyed, KeyedKind, Node, only_filters};
+use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, only_filters};
 use sql_expr::plan::JoinKind;
 
 /// Returns true if the keys of an operator without a window expire.
@@ -35,6 +35,8 @@ fn lasts(node: &Node) -> bool {
 fn retracts_old_rows(node: &Node) -> bool {
     match &node.core {
         Core::Union(_, branches) => branches.iter().any(retracts_old_rows),
+        Core::Join(join) if join.frees_by_time() && node.traits.retracts => true,
+        Core::Join(join) if matches!(join.method, Method::AsOf { .. }) => true,
         Core::Join(join) => {
             let [left_lasts, right_lasts] = lasting_sides(join);
             let [keeps_left, keeps_right] = join.preserves();

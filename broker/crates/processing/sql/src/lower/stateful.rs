@@ -8,7 +8,7 @@ use crate::analyze::over_columns;
 use crate::columns::{Id, Window};
 use crate::exprs::used_columns;
 use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
-use crate::{Place, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
+use crate::{Place, Request, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use sql_expr::aggregate::AggregateFunction;
 use sql_expr::plan::{self as plan, AggregateCall, Input, JoinKind, Output, Stateful};
 
@@ -207,20 +207,26 @@ impl Lowering<'_> {
     pub(super) fn join(&mut self, join: Join, needed: &[Id], is_timed: bool) -> Result<(TaskInput, Head), SqlError> {
         let clocks = match join.method {
             Method::Interval { clocks, .. } => clocks.to_vec(),
-            Method::Temporal { clock, .. } => vec![clock],
-            Method::Regular | Method::LookUp => Vec::new(),
+            Method::Temporal { clock, .. } | Method::AsOf { clock, .. } => vec![clock],
+            Method::WithTable { clock } => Vec::from_iter(clock),
+            Method::Regular | Method::Ranged { .. } | Method::LookUp => Vec::new(),
         };
 
         // Each side sends its keys, and its share of the columns that the join reads or passes on.
         let mut wanted = needed.to_vec();
         wanted.extend(join.conditions.iter().flat_map(used_columns));
         wanted.extend(clocks.iter().map(|clock| clock.time));
+        match join.method {
+            Method::Ranged { times, .. } => wanted.extend(times),
+            Method::AsOf { version, .. } => wanted.extend(version),
+            _ => {}
+        }
         let (left_keys, right_keys): (Vec<Id>, Vec<Id>) = join.keys.iter().copied().unzip();
         let side_columns =
             |side: &Node, keys| self.stored_row(keys, wanted.iter().copied().filter(|id| side.has(*id, self.columns)));
         let left = side_columns(&join.left, &left_keys);
         let right = side_columns(&join.right, &right_keys);
-        let stateful = join_operator(&join, &left, &right, self.request.settings.skips_faults)?;
+        let stateful = join_operator(&join, &left, &right, self.request)?;
         let (phrase, state) = self.describe_join(&join, &left_keys);
 
         // The old row of an update must leave the join even if the condition fails for the new one.
@@ -230,8 +236,13 @@ impl Lowering<'_> {
         let is_timed = is_timed || state.depends_on_time();
         let input_rows = self.step_rows(&[&left, &right], join.left.traits.retracts || join.right.traits.retracts);
 
+        // Which versions a computed table has depends on the order of its input, so that must be the order of time.
+        let computes_versions = matches!(join.method, Method::AsOf { version: None, .. })
+            && join.right.traits.retracts
+            && !matches!(join.right.core, Core::Scan(_));
+
         let left_tasks = self.lower_node(join.left, &left, is_timed)?;
-        let right_tasks = self.lower_node(join.right, &right, is_timed)?;
+        let right_tasks = self.lower_node(join.right, &right, is_timed || computes_versions)?;
         let name = self.next_step_name("join")?;
         let period = self.mini_batch(&stateful, &[], 0, is_timed);
         self.finish_inputs(left_tasks, &left_sink, &name, period)?;
@@ -269,23 +280,39 @@ impl Lowering<'_> {
                     Some(window) if (lower, upper) == (0, 0) => window.description.clone(),
                     _ => format!("an interval of {}", duration_text(upper.max(0) - lower.min(0))),
                 };
-                ("the rows that can still get a partner", StateBound::Window(bound))
+                let content = if self.request.corrects() {
+                    "the rows above the floor"
+                } else {
+                    "the rows that can still get a partner"
+                };
+                (content, StateBound::Window(bound))
             }
+            Method::WithTable { clock: Some(clock) } => {
+                let window = self.columns[clock.time].window.as_ref();
+                let bound = window.map_or_else(|| "the floor".to_owned(), |window| window.description.clone());
+                ("the table, and the left rows above the floor", StateBound::Window(bound))
+            }
+            Method::AsOf { has_floor: true, .. } => {
+                ("the latest version of each key, and the versions and left rows above the floor", StateBound::Size)
+            }
+            Method::AsOf { .. } => ("all versions and all left rows", StateBound::Size),
             Method::Temporal { .. } => {
                 ("the latest versions of each key, and the rows that wait for them", StateBound::Size)
             }
-            Method::Regular | Method::LookUp => match (lasting_sides(join), self.expiry()) {
-                ([true, true], _) => ("all rows of both sides", StateBound::Size),
-                ([true, _], bound @ StateBound::Expiry(_)) => {
-                    ("all left rows without an expiry, and the right rows", bound)
+            Method::Regular | Method::Ranged { .. } | Method::WithTable { .. } | Method::LookUp => {
+                match (lasting_sides(join), self.expiry()) {
+                    ([true, true], _) => ("all rows of both sides", StateBound::Size),
+                    ([true, _], bound @ StateBound::Expiry(_)) => {
+                        ("all left rows without an expiry, and the right rows", bound)
+                    }
+                    ([_, true], bound @ StateBound::Expiry(_)) => {
+                        ("all right rows without an expiry, and the left rows", bound)
+                    }
+                    (_, bound) => ("all rows of both sides", bound),
                 }
-                ([_, true], bound @ StateBound::Expiry(_)) => {
-                    ("all right rows without an expiry, and the left rows", bound)
-                }
-                (_, bound) => ("all rows of both sides", bound),
-            },
+            }
         };
-        let uses_time = !matches!(join.method, Method::Regular);
+        let uses_time = !matches!(join.method, Method::Regular) && !self.request.corrects();
         let holds_rows = matches!(join.method, Method::Temporal { .. });
         (format!("{verb} by {key_names}"), StepState { content: content.to_owned(), bound, uses_time, holds_rows })
     }
@@ -410,26 +437,51 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
 }
 
 /// Returns the operator for a join whose sides send the columns `left` and `right`.
-fn join_operator(join: &Join, left: &[Id], right: &[Id], skips_faults: bool) -> Result<Stateful, SqlError> {
+fn join_operator(join: &Join, left: &[Id], right: &[Id], request: Request<'_>) -> Result<Stateful, SqlError> {
     let keys = join.keys.len();
     let kind = join.kind;
     let condition = condition(&[left, right].concat(), &join.conditions)?;
-    let interval = match join.method {
-        Method::Temporal { clock, .. } => {
+    let has_floor = join.frees_by_time();
+    let positions = |[left_time, right_time]: [Id; 2]| -> Result<_, SqlError> {
+        Ok([position(left, left_time)?, position(right, right_time)?])
+    };
+    let mut interval = None;
+    let mut times = None;
+    match join.method {
+        Method::Temporal { clock, version } | Method::AsOf { clock, version, .. } => {
+            let corrections = if request.corrects() {
+                let version = version.map(|id| position(right, id)).transpose()?;
+                Some(plan::TemporalCorrections { version, has_floor })
+            } else {
+                None
+            };
             let time = position(left, clock.time)?;
             let width = right.len();
             let retracts = join.right.traits.retracts;
-            return Ok(Stateful::TemporalJoin(plan::TemporalJoin { keys, time, width, kind, condition, retracts }));
+            let temporal = plan::TemporalJoin { keys, time, width, kind, condition, retracts, corrections };
+            return Ok(Stateful::TemporalJoin(temporal));
         }
-        Method::Interval { clocks: [left_clock, right_clock], lower, upper } => Some(plan::Interval {
-            times: [position(left, left_clock.time)?, position(right, right_clock.time)?],
-            lower,
-            upper,
-        }),
-        Method::Regular | Method::LookUp => None,
-    };
+        Method::Interval { clocks, lower, upper } => {
+            let columns = positions(clocks.map(|clock| clock.time))?;
+            if request.corrects() {
+                times = Some(plan::JoinTimes { columns: columns.map(Some), bounds: Some([lower, upper]), has_floor });
+            } else {
+                interval = Some(plan::Interval { times: columns, lower, upper });
+            }
+        }
+        Method::Ranged { times: ids, bounds } => {
+            times = Some(plan::JoinTimes { columns: positions(ids)?.map(Some), bounds: Some(bounds), has_floor });
+        }
+        Method::WithTable { clock: Some(clock) } => {
+            let columns = [Some(position(left, clock.time)?), None];
+            times = Some(plan::JoinTimes { columns, bounds: None, has_floor });
+        }
+        Method::Regular | Method::WithTable { clock: None } | Method::LookUp => {}
+    }
     let lasting_side = lasting_sides(join).iter().position(|lasts| *lasts);
     let widths = [left.len(), right.len()];
     let appends = [&join.left, &join.right].map(|side| !side.traits.retracts);
-    Ok(Stateful::Join(plan::Join { keys, widths, kind, condition, interval, lasting_side, appends, skips_faults }))
+    let skips_faults = request.settings.skips_faults;
+    let join = plan::Join { keys, widths, kind, condition, interval, lasting_side, appends, skips_faults, times };
+    Ok(Stateful::Join(join))
 }

@@ -1,0 +1,63 @@
+//! The versions of a table. A row holds from the timestamp of its insertion until that of its retraction.
+//!
+//! | key | value |
+//! |---|---|
+//! | `1 KEY UNTIL ROW NUMBER` | the time from which the row holds |
+//! | `o HASH` | nothing. The key has had several rows at one time, so the first one that ends after a time is not the only one |
+
+use super::{AsOfJoiner, NEVER, at_time};
+use crate::Outcome;
+use crate::rows::{self, Row, RowChange, number_bytes, read_number};
+use crate::stateful::{Context, entries};
+
+const OVERLAPS: u8 = b'o';
+
+/// Returns the rows of a key at a time.
+pub(super) fn versions_at(prefix: &[u8], time: i64, context: &Context) -> Outcome<Vec<Row>> {
+    let start = at_time(prefix, time + 1);
+    let end = entries::after(prefix);
+    let Some(first) = context.state.first(&start, &end) else { return Ok(Vec::new()) };
+    let overlaps = context.state.get(entries::hashed(OVERLAPS, prefix)).is_some();
+    let candidates = if overlaps { context.state.scan(&start, Some(&end)).collect() } else { vec![first] };
+    let mut found = Vec::new();
+    for (name, from) in candidates {
+        if read_number(&mut &*from)? <= time {
+            found.push(rows::read_row(&mut &name[start.len()..])?);
+        }
+    }
+    Ok(found)
+}
+
+impl AsOfJoiner {
+    /// Applies an update of one key, and returns its time. That is not before the rows that it replaces have begun.
+    pub(super) fn change_periods(
+        &self,
+        prefix: &[u8],
+        timestamp: i64,
+        changes: &[RowChange],
+        context: &mut Context,
+    ) -> Outcome<i64> {
+        let open = at_time(prefix, NEVER);
+        let mut time = timestamp;
+        let mut ended = Vec::new();
+        for change in changes.iter().filter(|change| !change.is_insertion) {
+            let start = [&open[..], &rows::row_bytes(&change.row)].concat();
+            let Some((name, from)) = context.state.first(&start, &entries::after(&start)) else { continue };
+            let from = read_number(&mut &*from)?;
+            context.state.delete(&name);
+            time = time.max(from);
+            ended.push((name, from));
+        }
+        for (name, from) in ended.into_iter().filter(|(_, from)| *from < time) {
+            self.keep(&[&at_time(prefix, time), &name[open.len()..]].concat(), &number_bytes(from), time, context);
+        }
+        for change in changes.iter().filter(|change| change.is_insertion) {
+            if context.state.first_key(&at_time(prefix, time + 1), &entries::after(prefix)).is_some() {
+                context.state.put(entries::hashed(OVERLAPS, prefix), []);
+            }
+            let name = [&open[..], &rows::row_bytes(&change.row), &context.next_sequence()?].concat();
+            context.state.put(name, number_bytes(time));
+        }
+        Ok(time)
+    }
+}
