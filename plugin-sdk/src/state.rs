@@ -105,7 +105,7 @@ impl State {
         }
     }
 
-    /// Reports that the current record is left out because it is late. The broker counts it, and can write it to the dead-letter topic.
+    /// Reports that the current record is left out because it is late. The broker counts it, and by default writes it to a dead-letter topic.
     pub fn report_late(&mut self) {
         if let Some(index) = self.index {
             event_time::late(index);

@@ -174,7 +174,7 @@ impl Image {
         let deleted = topics.iter().map(delete).collect();
         self.derive_feeds(inputs);
         queries.iter().for_each(|topic| self.derive_steps(&topic.name, topic.build.as_ref(), None));
-        names.iter().for_each(|name| self.discard_late_records(name, None));
+        self.discard_late_records(&|sender| names.contains(sender.topic));
         Response::Deleted(deleted)
     }
 

@@ -64,10 +64,10 @@ impl Image {
         if steps.is_empty() {
             return Err(ApplyError::request(message!("{} has no plugin {name:.64} at the follow stage", topic.name)));
         }
+        if action == FollowAction::Reset(StartAt::Beginning) {
+            self.discard_late_records_of_pipeline(&topic, name);
+        }
         for step in steps {
-            if action == FollowAction::Reset(StartAt::Beginning) {
-                self.discard_late_records(crate::topic_of_file(&topic.name), Some(&step));
-            }
             let since = topic.followed_since.entry(step.clone()).or_insert(self.index);
             let control = topic.controls.entry(step).or_default();
             match action {

@@ -83,13 +83,28 @@ impl Image {
         present.chain(ended).filter(|(relation, _)| is_read(relation)).map(|(_, topic)| topic).into_set()
     }
 
-    /// Deletes the late records of the plugin or the query with this name in a file, or else those of the whole file.
-    pub(crate) fn discard_late_records(&mut self, file: &str, name: Option<&str>) {
+    /// Deletes the late records of a chain, and of the chains behind its internal topics, which start over with it.
+    pub(crate) fn discard_late_records_of_pipeline(&mut self, topic: &Topic, name: &str) {
+        let mut open = Vec::from_iter(topic.chain_of(name).into_iter().map(|step| (topic, step)));
+        let mut seen = BTreeSet::new();
+        let mut names = BTreeSet::new();
+        while let Some((input, step)) = open.pop() {
+            names.extend(step.follow.as_ref().map(|follow| follow.late_topic(&input.name)));
+            for next in step.next_steps(&input.name).filter_map(|next| self.topic(next)) {
+                if seen.insert(next.id) {
+                    open.extend(next.followers().map(|(later, _)| (&**next, later)));
+                }
+            }
+        }
+        self.discard_late_records(&|sender| names.contains(&sender.late_topic()));
+    }
+
+    /// Deletes the automatic topics of some senders.
+    pub(crate) fn discard_late_records(&mut self, is_meant: &dyn Fn(LateSender<'_>) -> bool) {
         if !self.has_late_topics() {
             return;
         }
-        let is_meant = |sender: &LateSender<'_>| sender.topic == file && name.is_none_or(|name| name == sender.name);
-        let meant = self.late_topics().filter(|(_, sender)| is_meant(sender));
+        let meant = self.late_topics().filter(|(_, sender)| is_meant(*sender));
         for topic in Vec::from_iter(meant.map(|(topic, _)| Arc::clone(topic))) {
             self.discard_topic(&topic);
         }

@@ -1,6 +1,7 @@
 //! The steps that one task runs, and what the tasks of all partitions share.
 
 use crate::FollowError;
+use crate::floor::KnownRetention;
 use crate::moved_keys::MovedKeys;
 use crate::rounds::Rounds;
 use crate::table_writers::TableWriters;
@@ -85,7 +86,8 @@ pub(crate) struct Chain {
     pub reported: LogLimiter,
     pub time: SharedTime,
     pub moved_keys: MovedKeys,
-    /// Held by the task that creates the changelog.
+    pub retention: KnownRetention,
+    /// Held by the task that creates the changelog, or the topic for late records.
     pub creating: tokio::sync::Mutex<()>,
     /// The outputs, as they are in the metadata with this index.
     outputs: Mutex<(u64, Arc<Outputs>)>,
@@ -109,6 +111,7 @@ impl Chain {
             reported: LogLimiter::default(),
             time: SharedTime::default(),
             moved_keys: MovedKeys::default(),
+            retention: KnownRetention::default(),
             creating: tokio::sync::Mutex::default(),
             outputs: Mutex::default(),
             fitting: AtomicUsize::new(if can_wait { 1 } else { RECORDS_OF_AGGREGATE }),

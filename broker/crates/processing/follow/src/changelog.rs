@@ -3,7 +3,7 @@
 //!
 //! | key | value | header |
 //! |---|---|---|
-//! | `key/` and a key of the state | its value, or null if it was deleted | `millrace.expires`: the stream time, in decimal |
+//! | `key/` and a key of the state | its value, or null if it was deleted | `millrace.expires`: the stream time, or `millrace.held`: the time of a held entry, in decimal |
 //! | `checkpoint` | [`Checkpoint`] as JSON | |
 //!
 //! Every transaction of the task writes a checkpoint with its offset and the size of the state. So a task notices if
@@ -16,7 +16,10 @@ use millrace_metadata::{Image, Topic};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
 use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
-use millrace_plugins::{ChangePage, ChangeView, KeyChange, KeyedStore, RoutePartition, StoredValue};
+use millrace_plugins::{
+    ChangePage, ChangeView, Floor, KeyChange, KeyedStore, RoutePartition, StoredValue, held_expiry, held_time,
+    plain_expiry,
+};
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
 use millrace_topic_io::{TopicError, TopicIo, topic_config};
 use serde::{Deserialize, Serialize};
@@ -30,6 +33,8 @@ use tokio::time::Instant;
 pub const ENTRY_PREFIX: &[u8] = b"key/";
 /// The header with the stream time at which an entry is deleted.
 pub const EXPIRES_HEADER: &str = "millrace.expires";
+/// The header with the time of an entry that stays until the floor passes it.
+const HELD_HEADER: &str = "millrace.held";
 const CHECKPOINT: &[u8] = b"checkpoint";
 
 /// The configs of a changelog. A restoration reads the active segment, which is not compacted, and the tombstones that are retained. So both
@@ -67,6 +72,8 @@ struct Checkpoint {
     /// The size of the state, as it counts towards its limit. A stored record can lack it.
     #[serde(default)]
     bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "Floor::is_unused")]
+    floor: Floor,
 }
 
 /// Returns the changelog with this name for a plugin of `source`. Creates it, or adds partitions to it, if necessary.
@@ -201,7 +208,9 @@ impl Changelog {
         );
         match (offset, checkpoint.filter(|found| found.bytes.is_none_or(|bytes| bytes == state.bytes()))) {
             (None, _) => state.clear(),
-            (Some(offset), Some(found)) if found.position == offset.get() => state.restore_time(found.time),
+            (Some(offset), Some(found)) if found.position == offset.get() => {
+                state.restore_time(found.time, found.floor)
+            }
             (Some(offset), _) => return Err(FollowError::StateLost { changelog: name.clone(), offset }),
         }
         Ok(Self { state, topic, partition })
@@ -222,7 +231,12 @@ impl Changelog {
         let take = move || {
             let (time, changes) = state.take_changes().map_err(FollowError::State)?;
             state.settle().map_err(FollowError::State)?;
-            let checkpoint = time.map(|time| Checkpoint { position: offset.get(), time, bytes: Some(state.bytes()) });
+            let checkpoint = time.map(|time| Checkpoint {
+                position: offset.get(),
+                time,
+                bytes: Some(state.bytes()),
+                floor: state.floor(),
+            });
             encode(&changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
         let (batches, is_last) = io.compute(take).await??;
@@ -241,11 +255,16 @@ pub(crate) fn checkpoint_of(record: &RecordView<'_>) -> Option<(i64, i64)> {
 
 /// Returns the stream time at which the entry in a record is deleted.
 pub(crate) fn expiry_of(record: &RecordView<'_>) -> Option<i64> {
-    str::from_utf8(record.headers().last(EXPIRES_HEADER.as_bytes())?.value?).ok()?.parse().ok()
+    time_in(record, EXPIRES_HEADER)
+}
+
+fn time_in(record: &RecordView<'_>, header: &str) -> Option<i64> {
+    str::from_utf8(record.headers().last(header.as_bytes())?.value?).ok()?.parse().ok()
 }
 
 fn decode(record: &RecordView<'_>) -> Option<KeyChange> {
-    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires: expiry_of(record) });
+    let expires = expiry_of(record).map(plain_expiry).or_else(|| time_in(record, HELD_HEADER).map(held_expiry));
+    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires });
     Some((record.key()?.strip_prefix(ENTRY_PREFIX)?.into(), value))
 }
 
@@ -266,8 +285,10 @@ fn encode(
     let mut name = ENTRY_PREFIX.to_vec();
     let mut digits = itoa::Buffer::new();
     for ChangeView { key, value, expires } in changes.iter() {
-        let expires = expires.map(|expires| digits.format(expires));
-        let header = expires.map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
+        let held = expires.and_then(held_time);
+        let header_name = if held.is_some() { HELD_HEADER } else { EXPIRES_HEADER };
+        let time = held.or(expires).map(|time| digits.format(time));
+        let header = time.map(|time| (header_name.as_bytes(), Some(time.as_bytes())));
         name.truncate(ENTRY_PREFIX.len());
         name.extend_from_slice(key);
         append(&name, value, HeaderSource::Pairs(header.as_slice()))?;

@@ -10,7 +10,7 @@ use crate::merge::Cursor;
 use crate::progress::Progress;
 use crate::shared::shared_id;
 use crate::writer::Writer;
-use crate::{FollowError, VersionHistory};
+use crate::{FollowError, VersionHistory, floor};
 use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, PendingOffsets, Producer};
 use millrace_metadata::Command;
@@ -70,6 +70,8 @@ pub(crate) struct Claim {
     pub progress: Progress,
     /// The same for the merge, if the topic is merged.
     pub cursor: Cursor,
+    /// The same for the floor of the state. The one that counts is in the changelog.
+    pub floor: Option<i64>,
 }
 
 /// Returns the group of the main step that the metadata of an offset names.
@@ -150,6 +152,7 @@ impl OffsetKeys {
             histories: saved.iter().map(history).collect(),
             progress: Progress::parse(metadata),
             cursor: Cursor::parse(metadata),
+            floor: of_main.and_then(|saved| floor::committed_floor(&saved.metadata)),
             ahead_of_cleaner: metadata
                 .split(' ')
                 .find_map(|it| it.strip_prefix(AHEAD)?.parse().ok())
@@ -159,6 +162,7 @@ impl OffsetKeys {
 
     /// Commits the open transaction with a new offset.
     pub async fn commit(&self, io: &TopicIo, claim: &mut Claim, offset: Offset) -> Result<(), FollowError> {
+        let floor = claim.floor.map(|time| format!(" {}{time}", floor::WORD)).unwrap_or_default();
         let Claim { writer, histories, progress, cursor, ahead_of_cleaner, .. } = claim;
         let ahead = ahead_of_cleaner.map(|time| format!(" {AHEAD}{}", time.get())).unwrap_or_default();
         let shared = if writer.uses_shared_id() { format!(" {SHARED}{}", io.cluster.node_id()) } else { String::new() };
@@ -169,7 +173,7 @@ impl OffsetKeys {
                 partition: key.partition,
                 offset: offset.get(),
                 leader_epoch: key.epoch,
-                metadata: format!("{}{history}{progress}{ahead}{cursor}{shared}", key.since),
+                metadata: format!("{}{history}{progress}{ahead}{floor}{cursor}{shared}", key.since),
             };
             if key.group != self.main.group {
                 saved.metadata = format!("{} {MAIN}{}", saved.metadata, self.main.group);

@@ -90,9 +90,11 @@ mod changelog;
 mod claim;
 mod error;
 mod events;
+mod floor;
 mod history;
 mod index;
 mod lag;
+mod late;
 mod lineage;
 mod merge;
 mod moved_keys;
@@ -119,6 +121,7 @@ mod writer;
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use claim::commit_as_leader;
 pub use error::FollowError;
+pub use floor::committed_floor;
 pub use history::VersionHistory;
 pub use index::{IndexEntry, IndexError, IndexKind, IndexPage, IndexQuery, IndexedPartition, Indexes};
 pub use progress::committed_time;
@@ -139,6 +142,7 @@ use millrace_access::Caller;
 use millrace_metadata::{Attachment, Change, Delta, Follow, FollowControl, Image, Partition, Topic};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_plugins::Plugins;
+use millrace_problems::Code;
 use millrace_topic_io::{Account, TopicIo};
 use query::Clearing;
 use readers::{Clearance, LateReaders};
@@ -371,6 +375,7 @@ impl FollowStage {
         let owners = chain.steps.iter().rev().map(|it| it.attachment.owner.as_ref().map_or(node.clone(), Caller::from));
         let subject = chain.main.attachment.step_name(&topic.name).subject();
         let task = Arc::new(Task {
+            late: late::LateProblem::new(self.io.cluster.problems().slot(Code::RecordsLate, subject.clone())),
             account: Account::new(&self.io, owners.collect(), subject),
             io: Arc::clone(&self.io),
             plugins: self.plugins.clone(),

@@ -16,6 +16,7 @@ use crate::chain::{Chain, Step};
 use crate::changelog::{Changelog, StateCopy};
 use crate::claim::{Claim, OffsetKeys};
 use crate::events::Events;
+use crate::late::LateProblem;
 use crate::portion::{Portion, time_on_network};
 use crate::table_writers::Awaited;
 use crate::timekeeper::Timekeeper;
@@ -72,6 +73,7 @@ pub(crate) struct Task {
     pub at: TopicPartition,
     pub keys: OffsetKeys,
     pub control: FollowControl,
+    pub late: LateProblem,
     /// The committed offset, or 0 while it is not known.
     pub committed: AtomicI64,
     /// The offset up to which it has read. In a merged topic, records before that can still wait for their turns.
@@ -375,6 +377,7 @@ impl Task {
         timekeeper: &mut Timekeeper,
         turn: SemaphorePermit<'_>,
     ) -> Result<Offset, FollowError> {
+        changelog.inspect(|changelog| self.follow_retention(&changelog.state));
         let mut work = self.work(claim, changelog, timekeeper).await?;
         let has_closed = self.close_windows(extent.start, &mut work).await?;
         let (offset, halted) = if self.is_merged() {
@@ -395,8 +398,9 @@ impl Task {
         if has_changed || halted.is_none() && progress != claim.progress {
             claim.progress = progress;
             claim.cursor = timekeeper.merge.as_ref().map(|merge| merge.cursor().clone()).unwrap_or_default();
+            claim.floor = changelog.and_then(|changelog| changelog.state.floor().time);
             self.commit(claim, offset, &balances).await?;
-            timekeeper.list_late(self, balances.iter().map(|balance| balance.late).sum());
+            self.list_late(balances.iter().map(|balance| balance.late).sum());
         }
         halted.map_or(Ok(offset), Err)
     }

@@ -41,8 +41,6 @@ const IDLE_CHECK: Duration = Duration::from_millis(200);
 const LONGEST_IDLE_CHECK: Duration = Duration::from_hours(1);
 /// How long a failure in a call without records is listed. The task repeats the call sooner.
 const FAILURE_LISTED: Duration = Duration::from_secs(30);
-/// How long late records stay in the list of problems.
-const LATE_LISTED: Duration = Duration::from_secs(300);
 
 /// What the tasks of an attachment share.
 #[derive(Debug, Default)]
@@ -100,8 +98,6 @@ pub(crate) struct Timekeeper {
     clock: Arc<dyn Clock>,
     /// The time up to which `idle-timeout` closes windows.
     timed_out: i64,
-    late: Slot,
-    late_records: u64,
     halted: Slot,
     /// Whether the plugin has failed in a call without records, since the task has last begun.
     pub has_failed: bool,
@@ -141,8 +137,6 @@ impl Timekeeper {
             last_read: clock.monotonic(),
             clock,
             timed_out: 0,
-            late: slot(Code::RecordsLate),
-            late_records: 0,
             halted: slot(Code::PluginHalted),
             has_failed: false,
             has_halted: false,
@@ -494,42 +488,6 @@ impl Timekeeper {
         );
         self.halted.report_for(FAILURE_LISTED, cause, "fix the cause; the plugin then continues automatically");
         FollowError::Halted { reason, record: None }
-    }
-
-    /// Lists late records whose transaction is committed.
-    pub fn list_late(&mut self, task: &Task, records: u64) {
-        if records == 0 {
-            return;
-        }
-        self.late_records += records;
-        let total = self.late_records;
-        let topic = task.names().0;
-        let partition = task.at.partition;
-        let follow = &task.chain.main.follow;
-        let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
-            Some(dead_letter_topic) => {
-                message!("they were written to the dead-letter topic {dead_letter_topic}")
-            }
-            None => {
-                "they were dropped, because the topic file does not set late = \"dead-letter\" for the plugin".into()
-            }
-        };
-        let cause = message!(
-            "records of partition {partition} arrived after their windows had closed ({total} so far); {fate}"
-        );
-        let keys = if self.query.is_some() {
-            "`grace` under [query] in the topic file. If they come after a pause, raise `upstream-idle` and `idle-timeout` there"
-        } else if self.lineage.is_mixed {
-            "the grace period of the windows, or this plugin's `upstream-idle` in the topic file"
-        } else {
-            "the grace period of the windows"
-        };
-        let next_step = message!(
-            "`millrace plugin refusals {topic}` shows how late the records \
-             are. To include such records, raise {keys}",
-            keys = Message::from(keys)
-        );
-        self.late.report_for(LATE_LISTED, cause, next_step);
     }
 }
 

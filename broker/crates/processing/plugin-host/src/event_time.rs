@@ -27,6 +27,8 @@ pub struct LateRecord {
     pub behind: i64,
     /// Whether the aggregate has emitted other results while it handled this record.
     pub has_results: bool,
+    /// Whether the state has freed held entries.
+    pub has_floor: bool,
 }
 
 /// The result of calls without records.
@@ -116,11 +118,12 @@ impl KeyedStore {
         let AnswerContent::Emitted(emitted, _) = &answer.0 else { return Vec::new() };
         let results = emitted.spans.as_chunks::<{ WORDS + 1 }>().0;
         let is_rejected = |index: &u32| emitted.rejected.binary_search_by_key(index, |it| it.index).is_ok();
+        let has_floor = self.floor().time.is_some();
         let late = std::mem::take(&mut self.lock().event_time.late).into_iter();
         late.filter(|(index, _)| (*index as usize) < records && !is_rejected(index))
             .map(|(index, behind)| {
                 let has_results = results.binary_search_by_key(&index, |[source, ..]| *source).is_ok();
-                LateRecord { index: index as usize, behind, has_results }
+                LateRecord { index: index as usize, behind, has_results, has_floor }
             })
             .collect()
     }

@@ -160,6 +160,12 @@ fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_
         let mut state = state.lock();
         Ok(state.put(key.as_le_slice(&store), value.as_le_slice(&store), Some(until))?)
     })?;
+    instance.func_wrap("hold", |mut store: StoreContextMut<'_, T>, (key, value, time): Keep| {
+        let state = shared_state(store.data_mut().as_mut())?;
+        let mut state = state.lock();
+        Ok(state.hold(key.as_le_slice(&store), value.as_le_slice(&store), time)?)
+    })?;
+    define_function(instance, "floor", |host, ()| Ok((state(host)?.floor_time(),)))?;
     define_function(instance, "kept", |host, (key,): (Vec<u8>,)| Ok((state(host)?.kept(&key)?,)))
 }
 

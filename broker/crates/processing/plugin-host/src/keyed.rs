@@ -10,9 +10,11 @@
 //! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
 mod changes;
+mod floor;
 mod table;
 
 pub use changes::{ChangePage, ChangeView};
+pub use floor::{Floor, held_expiry, held_time, plain_expiry};
 
 use crate::timers::progress::TimerProgress;
 use crate::values::{StoredValue, Values};
@@ -109,9 +111,10 @@ impl KeyedStore {
         self.lock().replace(&key, value);
     }
 
-    /// Sets the stream time that is stored elsewhere. The guest's request to be woken is not stored, so it is woken at once.
-    pub fn restore_time(&self, time: i64) {
+    /// Sets the stream time and the floor that are stored elsewhere. The guest's request to be woken is not stored, so it is woken at once.
+    pub fn restore_time(&self, time: i64, floor: Floor) {
         let mut entries = self.lock();
+        entries.floor = floor;
         entries.time = time;
         entries.event_time.wake_at = (entries.bytes > 0).then_some(time);
         entries.mark_accepted();
@@ -165,12 +168,16 @@ pub(crate) struct Entries {
     /// The stream time.
     pub time: i64,
     pub event_time: EventTime,
+    floor: Floor,
     /// The tentative changes with the values that they have replaced, oldest first, and their size.
     undo: Vec<(KeyChange, Option<StoredValue>)>,
     undo_bytes: u64,
     time_before_call: i64,
+    bytes_before_call: u64,
+    floor_before_call: Option<i64>,
     /// The length of `undo` and the stream time when the current record began.
     before_record: (usize, i64),
+    floor_before_record: Option<i64>,
     changed: AcceptedChanges,
 }
 
@@ -200,8 +207,8 @@ pub(crate) struct EventTime {
     pub timers: TimerProgress,
 }
 
-fn is_live(value: &StoredValue, time: i64) -> bool {
-    value.expires.is_none_or(|expires| expires > time)
+fn is_live(value: &StoredValue, time: i64, floor: &Floor) -> bool {
+    value.expires.is_none_or(|expires| held_time(expires).map_or(expires > time, |held| !floor.has_passed(held)))
 }
 
 /// A value with the time at which it expires, as a guest gets it.
@@ -213,6 +220,7 @@ type Scanned = Vec<(Vec<u8>, Vec<u8>)>;
 impl Entries {
     pub(crate) fn begin_record(&mut self, timestamp: i64) -> i64 {
         self.before_record = (self.undo.len(), self.time);
+        self.floor_before_record = self.floor.time;
         self.event_time.timestamp = timestamp;
         self.event_time.addition = None;
         self.event_time.timers.leave_record();
@@ -222,9 +230,10 @@ impl Entries {
         self.time
     }
 
-    /// Like [`Self::begin_record`], and advances the stream time to `time`, also if it is held.
+    /// Like [`Self::begin_record`], and advances the stream time to `time`, also if it is held. The floor can rise, too.
     pub(crate) fn begin_record_at(&mut self, timestamp: i64, time: i64) -> i64 {
         self.time = self.begin_record(timestamp).max(time);
+        self.make_room_for_record();
         self.time
     }
 
@@ -248,6 +257,7 @@ impl Entries {
             self.replace(&key, before);
         }
         self.time = self.before_record.1;
+        self.floor.time = self.floor_before_record;
         self.event_time.timestamp = 0;
         self.event_time.addition = None;
         self.event_time.timers.leave_record();
@@ -256,6 +266,7 @@ impl Entries {
     /// Undoes all changes that were not accepted.
     pub(crate) fn undo_call(&mut self) {
         self.before_record = (0, self.time_before_call);
+        self.floor_before_record = self.floor_before_call;
         self.undo_record();
         self.event_time.late.clear();
         self.event_time.closed = 0;
@@ -264,17 +275,21 @@ impl Entries {
 
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Arc<[u8]>>, Fault> {
         let value = self.access(|values| values.get(key));
-        self.check(value.filter(|value| is_live(value, self.record_time())).map(|value| value.bytes))
+        self.check(value.filter(|value| is_live(value, self.record_time(), &self.floor)).map(|value| value.bytes))
     }
 
     /// Returns a value with the time at which it expires, unless the stream time has reached that.
     pub(crate) fn kept(&mut self, key: &[u8]) -> Result<Option<Kept>, Fault> {
-        let value = self.access(|values| values.get(key)).filter(|value| is_live(value, self.time));
-        self.check(value.map(|value| (value.bytes.to_vec(), value.expires)))
+        let value = self.access(|values| values.get(key)).filter(|value| is_live(value, self.time, &self.floor));
+        self.check(value.map(|value| (value.bytes.to_vec(), value.expires.filter(|at| held_time(*at).is_none()))))
     }
 
     /// Sets the value of a key. After an error the call must end.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expires: Option<i64>) -> Result<(), Fault> {
+        self.store(key, value, expires.map(plain_expiry))
+    }
+
+    fn store(&mut self, key: &[u8], value: &[u8], expires: Option<i64>) -> Result<(), Fault> {
         let bytes = key.len() + value.len();
         if bytes > LARGEST_ENTRY {
             return Err(Fault::Trap(format!("an entry of the state has {bytes} bytes; it may have {LARGEST_ENTRY}")));
@@ -282,10 +297,10 @@ impl Entries {
         let before = self.bytes;
         self.change(key.into(), Some(StoredValue { bytes: value.into(), expires }));
         // A state that exceeds a lowered limit can still change without growing.
-        while self.bytes > self.limit.max(before) {
-            if !self.remove_expired() {
-                return Err(self.check(Fault::StateFull(self.limit))?);
-            }
+        let most = self.limit.max(before);
+        while self.bytes > most && (self.remove_expired() || self.remove_behind_floor()) {}
+        if self.bytes > most && !self.may_overflow() {
+            return Err(self.check(Fault::StateFull(self.limit))?);
         }
         self.check_changes()
     }
@@ -299,9 +314,10 @@ impl Entries {
         let mut found = Vec::new();
         let mut bytes = 0;
         let time = self.record_time();
+        let floor = self.floor;
         let mut visit = |key: &[u8], value: &StoredValue| {
             let is_wanted = end.is_none_or(|end| key < end) && found.len() < limit as usize;
-            if is_wanted && is_live(value, time) {
+            if is_wanted && is_live(value, time, &floor) {
                 found.push((key.to_vec(), value.bytes.to_vec()));
                 bytes += size(key, Some(value));
             }
@@ -362,17 +378,19 @@ impl Entries {
 
     /// Removes one entry that has expired, or any while the store is cleared. Returns false if there is none.
     fn remove_expired(&mut self) -> bool {
-        let key = match self.is_clearing {
-            true => self.first(1).pop().map(|(key, _)| key),
-            false => self.access(|it| it.first_to_expire()).filter(|(at, _)| *at <= self.time).map(|(_, key)| key),
+        let key = if self.is_clearing {
+            self.first(1).pop().map(|(key, _)| key)
+        } else {
+            let first = self.access(|values| values.first_to_expire(i64::MIN));
+            first.filter(|(at, _)| *at <= self.time && held_time(*at).is_none()).map(|(_, key)| key)
         };
         self.is_clearing &= key.is_some();
         key.map(|key| self.change(key, None)).is_some()
     }
 
-    /// Removes expired entries until the tentative changes have this size, and accepts all changes.
+    /// Removes expired entries and frees held ones until the tentative changes have this size, and accepts all changes.
     fn remove_and_accept(&mut self, most: u64) {
-        while self.undo_bytes < most && self.remove_expired() {}
+        while self.undo_bytes < most && (self.remove_expired() || self.free_earliest()) {}
         self.mark_accepted();
     }
 
@@ -402,7 +420,10 @@ impl Entries {
         self.undo.shrink_to(KEPT_UNDO);
         self.undo_bytes = 0;
         self.time_before_call = self.time;
+        self.bytes_before_call = self.bytes;
+        self.floor_before_call = self.floor.time;
         self.before_record = (0, self.time);
+        self.floor_before_record = self.floor.time;
     }
 }
 

@@ -107,7 +107,7 @@ pub use error::{AttachError, CompileLimit, LoadError, RuntimeError};
 pub use event_time::{LateRecord, Woken};
 pub use field_reports::FieldReports;
 pub use interfaces::Interfaces;
-pub use keyed::{ChangePage, ChangeView, KeyChange, KeyedStore, Stores};
+pub use keyed::{ChangePage, ChangeView, Floor, KeyChange, KeyedStore, Stores, held_expiry, held_time, plain_expiry};
 pub use logs::{LogLine, LogLines};
 pub use needs::Need;
 pub use options::{Interruption, RuntimeOptions};

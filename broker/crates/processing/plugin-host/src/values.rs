@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub struct StoredValue {
     /// Its bytes.
     pub bytes: Arc<[u8]>,
-    /// The stream time at which the key is deleted.
+    /// The stream time at which the key is deleted, or the [time of a held entry](crate::held_expiry).
     pub expires: Option<i64>,
 }
 
@@ -22,8 +22,8 @@ pub trait Values: Send {
     fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>>;
     /// Calls `visit` with the entries from `start` on, until it returns false.
     fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()>;
-    /// Returns a key that expires first, with that time.
-    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>>;
+    /// Returns a key that expires first from a time on, with its own time.
+    fn first_to_expire(&mut self, from: i64) -> io::Result<Option<(i64, Arc<[u8]>)>>;
     /// Adapts the storage to the size of the entries, as it counts towards the limit of a state. No guest waits for this.
     fn settle(&mut self, _bytes: u64) -> io::Result<()> {
         Ok(())
@@ -90,7 +90,8 @@ impl Values for InMemory {
         Ok(())
     }
 
-    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
-        Ok(self.expiry.first().and_then(|&(time, position)| Some((time, Arc::clone(&self.values.at(position)?.0)))))
+    fn first_to_expire(&mut self, from: i64) -> io::Result<Option<(i64, Arc<[u8]>)>> {
+        let first = self.expiry.range((from, 0)..).next();
+        Ok(first.and_then(|&(time, position)| Some((time, Arc::clone(&self.values.at(position)?.0)))))
     }
 }

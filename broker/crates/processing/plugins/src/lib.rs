@@ -67,8 +67,8 @@ pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
-    ChangePage, ChangeView, InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins, ResultOrdering, Route,
-    RoutePartition, StoredValue, Stores, Values, allocator, description,
+    ChangePage, ChangeView, Floor, InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins, ResultOrdering,
+    Route, RoutePartition, StoredValue, Stores, Values, allocator, description, held_expiry, held_time, plain_expiry,
 };
 
 use futures::FutureExt;

@@ -109,7 +109,7 @@ impl AttachmentState {
             let mark = attachment.query_mark();
             let stage = if mark.is_some() { QUERY_STAGE } else { attachment.stage.name() };
             let nth = mark.map_or(before + 1, |mark| mark.position);
-            let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
+            let drops_late = attachment.follow.as_ref().is_none_or(|follow| follow.time.drops_late);
             states.push(Arc::new(Self {
                 step: attachment.follow.as_ref().map(|follow| follow.known_as(topic).1.to_owned()),
                 policy: attachment.on_fault,
@@ -120,7 +120,7 @@ impl AttachmentState {
                     .table
                     .clone()
                     .map(|table| Arc::new(Table::new(table, millrace_shares::Tenant::current()))),
-                late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
+                late: if drops_late { Effect::Dropped } else { Effect::DeadLettered },
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || (attachment.stage == Stage::Fetch && position == 0),
                 is_for_author: false,
@@ -259,7 +259,7 @@ pub struct Processed {
     pub passed: Vec<(usize, RecordRejection)>,
     /// The positions of the dead letters that an earlier plugin has split, and of which the batch has other parts.
     pub partly_kept: BTreeSet<i32>,
-    /// The late records of an aggregate, if they are written to the dead-letter topic.
+    /// The late records of an aggregate, unless they are dropped.
     pub late_dead_letters: Vec<RecordRejection>,
     /// The records whose results do not fit the schema of their output, at the follow stage. The batch does not have them, and the fault policy is
     /// not applied yet.

@@ -467,12 +467,15 @@ impl<'a> AttachmentRun<'a> {
     }
 
     /// Changes the outcome of a record to late. The call has begun at the position `first`.
-    fn note_late(&mut self, first: usize, LateRecord { index, behind, has_results }: LateRecord) {
+    fn note_late(&mut self, first: usize, LateRecord { index, behind, has_results, has_floor }: LateRecord) {
         self.late_sources += u64::from(has_results);
         self.filtered -= u64::from(!has_results);
         let index = self.records.offset_delta(first + index).unwrap_or_default();
-        let reason =
-            message!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
+        let reason = if has_floor {
+            message!("the record is late: it needs state from before the floor, which was freed")
+        } else {
+            message!("the record is late: it is {behind} ms behind the stream time, and its windows are closed")
+        };
         self.late.push(RecordRejection { index, reason });
     }
 

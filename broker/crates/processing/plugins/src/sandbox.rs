@@ -114,15 +114,18 @@ impl Plugins {
             let naming: Vec<_> =
                 attachments.iter().zip(&started).map(|(it, attached)| as_it_runs(it, attached)).collect();
             let mut states = AttachmentState::all(&Metrics::new(), &topic, &naming, &[]);
-            for (state, attached) in states.iter_mut().filter_map(Arc::get_mut).zip(&started) {
+            for ((state, attached), attachment) in
+                states.iter_mut().filter_map(Arc::get_mut).zip(&started).zip(attachments)
+            {
                 state.is_for_author = purpose == Purpose::Author;
                 // The timers of an aggregate then fire within the call of a record, so that their results count as its own.
                 state.can_defer &= purpose == Purpose::Query || attached.kind() != Kind::Aggregate;
                 // The plugins before it would get the deferred records twice.
                 state.can_defer &= attachments.len() == 1;
-                if purpose == Purpose::Trial {
-                    state.late = Effect::DeadLettered;
-                }
+                // The automatic topic takes late records as a matter of course, so they are only counted here.
+                let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
+                state.late =
+                    if purpose == Purpose::Trial || keeps_late { Effect::DeadLettered } else { Effect::Dropped };
             }
             let first = attachments.first();
             let stage = first.map_or(Stage::Fetch, |first| first.stage);

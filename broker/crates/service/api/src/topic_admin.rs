@@ -108,6 +108,10 @@ pub struct TopicDetail {
     /// What a deletion with `cascade` does to each view, query and plugin that depends on it.
     #[serde(default)]
     pub dependents: Vec<String>,
+    /// The floors that have risen, by the names of its query's steps and of its plugins. Each is the highest of all
+    /// partitions, in milliseconds since 1970. It is there only for a caller who may read the sources.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub floors: BTreeMap<String, i64>,
     /// Identifies the topic with these dependents.
     #[serde(default)]
     pub revision: crate::Revision,

@@ -250,7 +250,7 @@ fn time_of_log(topic: &Topic, settings: &TopicSettings, rules: TableRules) -> (O
             false => (time, "max.compaction.lag.ms"),
         },
         (_, Some(time)) => (time, "retention.ms and segment.ms"),
-        _ if InternalTopic::of(&topic.name).is_some() => {
+        _ if InternalTopic::of(&topic.name).is_some_and(|kind| kind != InternalTopic::LateRecords) => {
             return (None, "compact the topic that it copies, with max.compaction.lag.ms");
         }
         _ if settings.compact => return (None, "give it max.compaction.lag.ms"),

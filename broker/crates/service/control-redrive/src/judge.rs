@@ -12,7 +12,9 @@ use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_connect::{SinkProgress, is_sink_of, routed_topic};
 use millrace_dead_letter_format::{AttachmentMark, BatchMark, DeadLetter, Sender};
 use millrace_follow::VersionHistory;
-use millrace_metadata::{Attachment, ConnectorKind, Follow, Image, Topic, is_internal_topic, is_plugin_topic};
+use millrace_metadata::{
+    Attachment, ConnectorKind, Follow, Image, LateSender, Topic, is_internal_topic, is_plugin_topic,
+};
 use millrace_model::batch::crc;
 use millrace_model::record::OwnedRecord;
 use millrace_model::{Message, Offset, TopicPartition};
@@ -90,6 +92,10 @@ impl<'a> Judge<'a> {
             let reason = "it is not a dead letter: no headers name its topic, partition and offset";
             return Ok(Verdict::blocked(reason, "check that this is the dead-letter topic"));
         };
+        if LateSender::of(self.dead_letter_topic).is_some() {
+            let next = "raise `state` or `grace`, and rebuild the results with `millrace plugin reset`; or discard the dead letter";
+            return Ok(Verdict::blocked("its record is late, and the state that it needs is gone", next));
+        }
         let polled = dead_letter.topic.clone();
         if let Sender::Source { connector, .. } = &dead_letter.sender
             && let Some(source) = self.image.connector(connector)

@@ -84,8 +84,8 @@ impl Image {
         // A build from a later start may not read the records that were late.
         let reads_all_again = |build: &QueryBuild| build.number == self.index && build.start == StartAt::Beginning;
         if before.build.is_some() && topic.build.as_ref().is_none_or(reads_all_again) {
-            let sender = LateSender::query(&topic.name);
-            self.discard_late_records(sender.topic, Some(sender.name));
+            let name = LateSender::query(&topic.name).late_topic();
+            self.discard_late_records(&|sender| sender.late_topic() == name);
         }
         self.put_topic(Arc::new(topic));
         Ok(Response::Done)

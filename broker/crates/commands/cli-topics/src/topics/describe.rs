@@ -26,10 +26,12 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
     let topics = client.topics()?;
     let archived = archived_partitions(&client, name);
     let topic = topics.iter().find(|topic| topic.name == name);
-    // Only the description of a single topic has the time of its query.
-    let path = topic.filter(|it| it.query.is_some()).map(|_| format!("/v1/topics/{}", path_segment(name)));
+    // Only the description of a single topic has the time of its query, and the floors.
+    let has_state = FileStep::all(&topics).iter().any(|step| step.has_state() && topic_of_file(&step.topic) == name);
+    let path = topic.filter(|it| it.query.is_some() || has_state).map(|_| format!("/v1/topics/{}", path_segment(name)));
     let detail = path.and_then(|path| client.get::<TopicDetail>(&path).ok());
     let topic = detail.as_ref().map(|detail| &detail.info).or(topic);
+    let floors = detail.as_ref().map(|detail| detail.floors.clone()).unwrap_or_default();
     let query = topic.and_then(|topic| topic.query.as_ref());
     let lags = query.map(|query| lags_of_steps(&client, name, query)).unwrap_or_default();
     let is_replica = topic.and_then(|it| it.mirror_of.as_ref()).is_some_and(|source| source.incarnation.is_some());
@@ -69,6 +71,9 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
             if let Some(fields) = all.as_object_mut().filter(|_| query.is_some()) {
                 fields.insert("query_lags".to_owned(), json!(lags));
             }
+            if let Some(fields) = all.as_object_mut().filter(|_| !floors.is_empty()) {
+                fields.insert("floors".to_owned(), json!(floors));
+            }
             if let Some(fields) = all.as_object_mut().filter(|_| !tables.is_empty()) {
                 fields.insert("iceberg_tables".to_owned(), json!(tables));
             }
@@ -79,6 +84,12 @@ pub(super) fn describe(options: &TopicOptions, output: &mut Output) -> Result<()
         }
         if let Some(query) = query {
             show_query(query, &lags, output);
+        }
+        for (step, floor) in &floors {
+            output.line(format!("floor of {step}: {}", timestamp_text(*floor)));
+        }
+        if !floors.is_empty() {
+            output.line("");
         }
         let rows = partitions.iter().map(|one| {
             let index = one.partition_index;

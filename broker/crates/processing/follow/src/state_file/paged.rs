@@ -94,10 +94,10 @@ impl Values for PagedValues {
         cache.trim()
     }
 
-    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
+    fn first_to_expire(&mut self, from: i64) -> io::Result<Option<(i64, Arc<[u8]>)>> {
         let cache = &mut self.cache;
         let mut first = None;
-        self.expiry.scan(cache, b"", &mut |entry, _| {
+        self.expiry.scan(cache, &time_bytes(from), &mut |entry, _| {
             first = entry.split_first_chunk().map(|(time, key)| (time_of(*time), key.into()));
             false
         })?;
@@ -175,8 +175,10 @@ mod tests {
                 _ => assert_eq!(file.replace(&key, None).unwrap(), map.remove(&key)),
             }
             if step % 100 == 0 {
-                let first = map.iter().filter_map(|(key, value)| Some((value.expires?, key.clone()))).min();
-                assert_eq!(file.first_to_expire().unwrap(), first);
+                for from in [i64::MIN, 3] {
+                    let expiring = map.iter().filter_map(|(key, value)| Some((value.expires?, key.clone())));
+                    assert_eq!(file.first_to_expire(from).unwrap(), expiring.filter(|(at, _)| *at >= from).min());
+                }
             }
             assert!(step % 8000 != 7999 || map.len() < 5, "{} keys are left", map.len());
         }

@@ -189,8 +189,8 @@ impl Values for StoreHandle {
         self.0.access(&mut lock(&self.0.content))?.scan(start, visit)
     }
 
-    fn first_to_expire(&mut self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
-        self.0.access(&mut lock(&self.0.content))?.first_to_expire()
+    fn first_to_expire(&mut self, from: i64) -> io::Result<Option<(i64, Arc<[u8]>)>> {
+        self.0.access(&mut lock(&self.0.content))?.first_to_expire(from)
     }
 
     fn settle(&mut self, bytes: u64) -> io::Result<()> {

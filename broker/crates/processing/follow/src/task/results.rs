@@ -16,10 +16,13 @@ use millrace_model::record::{NewRecord, Records};
 use millrace_model::{Batch, Compression, IntoOrdered as _, Offset, message};
 use millrace_partition::{RecordOffsets, RecordRejection};
 use millrace_plugins::{Processed, RecordOrigins};
-use millrace_topic_io::output::OutputBatch;
+use millrace_topic_io::output::{Output, OutputBatch};
 use millrace_topic_io::{TopicError, output};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// A job that makes a batch of dead letters.
+type Letters = Box<dyn FnOnce() -> Result<Batch, TopicError> + Send>;
 
 impl Task {
     /// Produces what the step at a position has made of records: its dead letters, and its results if it is the last one.
@@ -38,7 +41,12 @@ impl Task {
             refused.extend(Box::pin(self.add_outputs(step, std::mem::take(&mut processed.unrouted))).await?);
         }
         let mut dead_letters = std::mem::take(&mut processed.dead_letters);
-        dead_letters.append(&mut processed.late_dead_letters);
+        let mut late = std::mem::take(&mut processed.late_dead_letters);
+        if step.follow.time.keeps_late {
+            dead_letters.append(&mut late);
+        } else if !late.is_empty() {
+            Box::pin(self.keep_late(at, passage, late, work)).await?;
+        }
         if !step.attachment.passes_on() {
             let batches = self.distribute(passage, processed, work).await?;
             refused.extend(work.claim.writer.produce(&self.io, batches).await?);
@@ -54,18 +62,10 @@ impl Task {
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let now = self.io.clock.now();
-        let rejections = dead_letters.clone();
+        let letters = self.letters_for(at, passage, dead_letters.clone())?;
         let writer = &mut work.claim.writer;
-        let sources = self.source_records(step, &passage.origins, &rejections);
-        let from = Origin { sources, ..self.origin(at, Arc::clone(offsets), passage.are_results)? };
-        // After a redrive, an aggregate must still know the input of a record.
-        let records = match self.is_merged() && !passage.are_results {
-            true => with_stamps(&passage.records, &passage.origins)?,
-            false => passage.records.clone(),
-        };
-        let letters = move || collect(now, &records, &rejections, &from);
-        for RecordRejection { index, reason } in self.send_dead_letters(at, writer, work.codec, letters).await? {
+        let output = self.dead_letter_output(at)?;
+        for RecordRejection { index, reason } in self.send_dead_letters(output, writer, work.codec, letters).await? {
             let dead_letter = usize::try_from(index).ok().and_then(|it| dead_letters.get(it));
             let record = dead_letter.and_then(|it| offset_at(offsets, it.index));
             let error = FollowError::DeadLetterRefused { reason, record };
@@ -74,6 +74,36 @@ impl Task {
             self.send_reference(at, writer, &dead_letter.reason, error).await?;
         }
         Ok(())
+    }
+
+    /// Produces the late records of the step at a position to the automatic topic for them.
+    async fn keep_late(
+        &self,
+        at: usize,
+        passage: &Passage,
+        late: Vec<RecordRejection>,
+        work: &mut Work<'_>,
+    ) -> Result<(), FollowError> {
+        let Some(output) = self.late_output().await? else { return Ok(()) };
+        let letters = self.letters_for(at, passage, late)?;
+        match self.send_dead_letters(output, &mut work.claim.writer, work.codec, letters).await?.pop() {
+            Some(RecordRejection { reason, .. }) => Err(FollowError::DeadLetterRefused { reason, record: None }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the job that makes dead letters of records that the step at a position has got. `refused` must be sorted.
+    fn letters_for(&self, at: usize, passage: &Passage, refused: Vec<RecordRejection>) -> Result<Letters, FollowError> {
+        let now = self.io.clock.now();
+        let sources = self.source_records(self.step(at)?, &passage.origins, &refused);
+        let from = Origin { sources, ..self.origin(at, Arc::clone(&passage.offsets), passage.are_results)? };
+        // After a redrive, an aggregate must still know the input of a record.
+        let records = if self.is_merged() && !passage.are_results {
+            with_stamps(&passage.records, &passage.origins)?
+        } else {
+            passage.records.clone()
+        };
+        Ok(Box::new(move || collect(now, &records, &refused, &from)))
     }
 
     /// Divides the results of the last step among the partitions of its outputs.
@@ -156,21 +186,26 @@ impl Task {
             image.topic_by_id(self.at.topic).is_some_and(|it| it.followers().all(|(_, it)| !it.deletes_processed));
         let Some(offset) = error.record().filter(|_| is_kept) else { return Err(error) };
         let dead_letter = reference(self.io.clock.now(), reason, &self.origin(step, [offset].into(), false)?);
-        let refused = self.send_dead_letters(step, writer, Compression::None, move || dead_letter).await?;
+        let output = self.dead_letter_output(step)?;
+        let refused = self.send_dead_letters(output, writer, Compression::None, Box::new(move || dead_letter)).await?;
         if refused.is_empty() { Ok(()) } else { Err(error) }
     }
 
-    /// Produces a batch to the dead-letter topic of a step. Returns the records that it refuses.
+    /// Returns the dead-letter topic that the file of a step names.
+    fn dead_letter_output(&self, step: usize) -> Result<Output, FollowError> {
+        let output = self.chain.outputs(&self.io)?.dead_letters.get(step).cloned();
+        output.flatten().ok_or(FollowError::NoDeadLetterTopic)
+    }
+
+    /// Produces a batch to a dead-letter topic. Returns the records that it refuses.
     async fn send_dead_letters(
         &self,
-        step: usize,
+        output: Output,
         writer: &mut Writer,
         codec: Compression,
-        dead_letters: impl FnOnce() -> Result<Batch, TopicError> + Send + 'static,
+        dead_letters: Letters,
     ) -> Result<Vec<RecordRejection>, FollowError> {
         let partition = self.at.partition;
-        let output = self.chain.outputs(&self.io)?.dead_letters.get(step).cloned();
-        let output = output.flatten().ok_or(FollowError::NoDeadLetterTopic)?;
         let distribute = move || output::distribute(&dead_letters()?, &[], partition, codec, &[output]);
         writer.produce(&self.io, self.io.compute(distribute).await??).await
     }

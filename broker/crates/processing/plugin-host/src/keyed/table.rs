@@ -63,7 +63,7 @@ impl KeyedStore {
     pub fn forget_old(&self, read_before: i64) {
         let mut entries = self.lock();
         let limit = entries.history.map_or(read_before, |history| history.start);
-        while let Some((_, name)) = entries.access(|it| it.first_to_expire()).filter(|(at, _)| *at <= limit) {
+        while let Some((_, name)) = entries.access(|it| it.first_to_expire(i64::MIN)).filter(|(at, _)| *at <= limit) {
             let removed = entries.replace(&name, None);
             if entries.history.is_some() && removed.is_some_and(|it| it.bytes.is_empty()) {
                 entries.remove_before_deletion(&name);

@@ -144,6 +144,12 @@ impl RecordService {
             let source = DeadLetterSource { kind, name, topic: Some(of_file.to_owned()) };
             add(dead_letters, Resource::topic(of_file), source);
         }
+        for (late_topic, sender) in image.late_topics() {
+            let name = sender.name.to_owned();
+            let source =
+                DeadLetterSource { kind: DeadLetterSender::Follow, name, topic: Some(sender.topic.to_owned()) };
+            add(&late_topic.name, Resource::topic(sender.topic), source);
+        }
         for connector in image.connectors() {
             let Some(dead_letters) = connector.spec.settings.get(DEAD_LETTER_TOPIC) else { continue };
             let kind = if connector.spec.kind == ConnectorKind::Sink {

@@ -1,12 +1,13 @@
-//! Lists the dead letters that wait for a redrive, and those that were deleted while they waited. The leader of the
-//! first partition of a dead-letter topic watches all its partitions.
+//! Lists the dead letters that wait for a redrive, the late records that wait for a rebuild, and those that were deleted
+//! while they waited. The leader of the first partition of a dead-letter topic watches all its partitions.
 
 use super::dead_letters::{COUNTING, Waiting};
 use crate::RecordService;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_cluster::ClusterHandle;
-use millrace_model::{Offset, PartitionId, ProblemSubject, TopicPartition, lock, message};
+use millrace_metadata::{Image, LateSender};
+use millrace_model::{Message, Offset, PartitionId, ProblemSubject, TopicPartition, lock, message};
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The problems of one dead-letter topic.
 struct WatchedTopic {
     pending: Slot,
+    /// The command that rebuilds the results, if the topic is an automatic one for late records.
+    reset_command: Option<Message>,
     /// The start of each partition at the last count.
     starts: BTreeMap<TopicPartition, Offset>,
     /// How many dead letters were waiting then.
@@ -26,9 +29,19 @@ struct WatchedTopic {
 }
 
 impl WatchedTopic {
-    fn new(problems: &Problems, name: &str) -> Self {
-        let pending = problems.slot(Code::RedrivePending, ProblemSubject::topic(name));
-        Self { pending, starts: BTreeMap::new(), waiting: 0 }
+    fn new(problems: &Problems, image: &Image, name: &str) -> Self {
+        let (pending, reset_command) = match LateSender::of(name) {
+            None => (problems.slot(Code::RedrivePending, ProblemSubject::topic(name)), None),
+            Some(sender) if sender.is_query(image) => (
+                problems.slot(Code::RecordsLate, ProblemSubject::topic_part(sender.topic, "query")),
+                Some(message!("millrace plugin reset {topic} --to beginning", topic = sender.topic)),
+            ),
+            Some(LateSender { topic, name }) => (
+                problems.slot(Code::RecordsLate, ProblemSubject::plugin(topic, name)),
+                Some(message!("millrace plugin reset {topic} --name {name} --to beginning")),
+            ),
+        };
+        Self { pending, reset_command, starts: BTreeMap::new(), waiting: 0 }
     }
 
     fn update(&mut self, problems: &Problems, name: &str, Waiting { count, is_exact, partitions }: Waiting) {
@@ -48,8 +61,25 @@ impl WatchedTopic {
                     .to_owned(),
             );
         }
+        if count == 0 {
+            return self.pending.clear();
+        }
+        if let Some(reset_command) = &self.reset_command {
+            let records = match (count, is_exact) {
+                (1, true) => "1 record".into(),
+                (_, true) => message!("{count} records"),
+                (_, false) => message!("up to {count} records"),
+            };
+            let cause = message!("the results lack {records} that arrived too late; the dead letters are in {name}");
+            let next_step = message!(
+                "`millrace dead-letters list {name}` shows the records and the reasons. A redrive cannot include them: \
+                 raise `state` if they are behind the floor, or else `grace`, and rebuild the results with \
+                 `{reset_command}`. Or give them up with `millrace dead-letters discard {name} --all`",
+                reset_command = reset_command.clone()
+            );
+            return self.pending.report(cause, next_step);
+        }
         let cause = match (count, is_exact) {
-            (0, _) => return self.pending.clear(),
             (1, true) => "1 dead letter is waiting for a redrive".into(),
             (_, true) => message!("{count} dead letters are waiting for a redrive"),
             (_, false) => message!("up to {count} dead letters are waiting for a redrive"),
@@ -80,7 +110,7 @@ impl RecordService {
                         continue;
                     }
                     let mut topic =
-                        before.remove(&name).unwrap_or_else(|| WatchedTopic::new(cluster.problems(), &name));
+                        before.remove(&name).unwrap_or_else(|| WatchedTopic::new(cluster.problems(), &image, &name));
                     // While a leader or the coordinator does not answer, the last count stays listed.
                     if let Ok(waiting) = self.count_waiting(&caller, &name, Instant::now() + COUNTING).await {
                         topic.update(cluster.problems(), &name, waiting);

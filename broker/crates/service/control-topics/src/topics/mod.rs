@@ -17,8 +17,8 @@ use millrace_control::stats::{Accounts, ClusterStats, Logs, count, merged};
 use millrace_control::{
     ClusterMetadata, ControlError, ControlOptions, Guard, NodeHandles, PartialPage, PluginStore, requests, required,
 };
-use millrace_follow::committed_time;
-use millrace_metadata::{Image, NO_LEADER, Partition, Topic, is_merged};
+use millrace_follow::{committed_floor, committed_time};
+use millrace_metadata::{Follow, Image, NO_LEADER, Partition, Topic, is_merged};
 use millrace_model::{IntoOrdered as _, NodeId};
 use millrace_topic_io::TopicIo;
 use std::collections::BTreeMap;
@@ -100,6 +100,7 @@ impl TopicService {
         Ok(TopicDetail {
             revision: dependents::revision(topic, &dependents),
             dependents,
+            floors: self.floors(caller, &image, topic).await,
             summary: self.summary(caller, &image, topic, &logs, &self.largest_lags(caller, &accounts, &[topic])),
             info,
             configs,
@@ -118,11 +119,38 @@ impl TopicService {
         if !is_merged(&input.name) || !self.guard.has(caller, &rights::to_see_plugins(image, &topic.name)) {
             return None;
         }
+        self.committed_metadata(input, follow).await?.iter().map(|metadata| committed_time(metadata)).min()?
+    }
+
+    /// Returns the floors of a topic's query and plugins that have risen, by their names.
+    async fn floors(&self, caller: &Caller, image: &Image, topic: &Topic) -> BTreeMap<String, i64> {
+        let of_query = image.query_steps(topic).into_iter().map(|(input, _, follow)| (input, follow));
+        let mut steps = Vec::from_iter(of_query.filter(|(_, follow)| follow.time.has_floor));
+        for input in image.topics_of_file(&topic.name) {
+            let of_plugins = input.attachments.iter().flat_map(|plugin| &plugin.follow);
+            steps.extend(of_plugins.filter(|follow| follow.state_bytes.is_some()).map(|follow| (input, follow)));
+        }
+        let mut floors = BTreeMap::new();
+        for (input, follow) in steps {
+            let (reports_under, name) = follow.known_as(&input.name);
+            if !self.guard.has(caller, &rights::to_see_plugins(image, reports_under)) {
+                continue;
+            }
+            // A coordinator that does not answer must not delay the response once for each step.
+            let Some(committed) = self.committed_metadata(input, follow).await else { break };
+            let highest = committed.iter().filter_map(|metadata| committed_floor(metadata)).max();
+            floors.extend(highest.map(|floor| (name.to_owned(), floor)));
+        }
+        floors
+    }
+
+    /// Returns the metadata of the offsets that a step has committed, if its coordinator answers.
+    async fn committed_metadata(&self, input: &Topic, follow: &Follow) -> Option<Vec<String>> {
         let group = follow.group(&input.name);
         let io = self.io.as_ref()?;
         let saved = io.client.group_offsets(&group, None, PendingOffsets::Ignore);
         let saved = tokio::time::timeout(io.cluster.stretch(COORDINATOR_WAIT), saved).await.ok()?.ok()?;
-        saved.iter().filter(|it| *it.topic == *input.name).map(|it| committed_time(&it.metadata)).min()?
+        Some(saved.into_iter().filter(|offset| *offset.topic == *input.name).map(|offset| offset.metadata).collect())
     }
 
     /// Returns a part of the partitions of a topic. `search` looks at their numbers.

@@ -8,7 +8,7 @@ use millrace_api::{GroupOwner, ReaderKind, TopicReader, UnansweredBroker};
 use millrace_client::PendingOffsets;
 use millrace_config::kafka_keys::declared_topics;
 use millrace_connect::{is_saved_by_sink, mirror_positions};
-use millrace_metadata::{DEAD_LETTER_TOPIC, Image, Topic, redrive_group};
+use millrace_metadata::{DEAD_LETTER_TOPIC, Image, LateSender, Topic, redrive_group};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -123,7 +123,8 @@ impl AllReaders {
         let is_named = |text: &String| text.trim() == name;
         let has_letters = image.topics().any(|of| of.plugins().any(|it| it.dead_letters() == Some(name)))
             || image.group_configs().any(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(is_named))
-            || has_letters_of_connector(image, name);
+            || has_letters_of_connector(image, name)
+            || LateSender::of(name).is_some();
         let group = redrive_group(name);
         if has_letters && readers.iter().all(|it| it.group != group) {
             readers.push(TopicReader { group, kind: ReaderKind::Redrive, topic: name.to_owned(), offsets: Vec::new() });

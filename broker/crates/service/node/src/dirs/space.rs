@@ -70,6 +70,7 @@ fn written_topics(image: &Image) -> BTreeMap<String, BTreeSet<String>> {
             let topics = written.entry(subject(&attachment.owner)).or_default();
             topics.extend(attachment.targets().map(str::to_owned));
             topics.extend(follow.state_bytes.map(|_| follow.changelog(&topic.name)));
+            topics.extend(follow.state_bytes.map(|_| follow.late_topic(&topic.name)));
         }
     }
     for source in image.connectors().filter(|it| it.spec.kind == ConnectorKind::Source) {
