@@ -200,3 +200,23 @@ fn the_changes_of_one_key_stay_in_one_record_however_many_keys_an_update_has() {
         assert_eq!(changes, [change(key, false), change(key, true)]);
     }
 }
+
+#[test]
+fn rows_far_behind_their_partition_share_no_record() {
+    let output = Output::Rows { port: 0, key: Some(vec![KEY]), splits: false, mini_batch: Some(1000) };
+    let input = Input::Record(vec![RecordPart::Key(Encoding::Text)]);
+    let config = serde_json::json!({
+        "input": input, "before": [], "after": [], "output": output, "grace": 0, "any_order": true
+    });
+    let step = StatelessStep::new(serde_json::from_value(config).unwrap()).unwrap();
+    let written_records = |partition, timestamp| {
+        let record =
+            |offset| TestRecord::new().key("a").value("{}").timestamp(timestamp).origin("in", partition, offset);
+        let answers = TestBatch::from([0, 1, 2].map(record)).transform(|batch, changes| step.transform(batch, changes));
+        answers.iter().filter(|answer| matches!(answer, Change::Record(_))).count()
+    };
+    assert_eq!(written_records(0, 3_600_000), 1);
+    assert_eq!(written_records(0, 3_000_000), 1);
+    assert_eq!(written_records(0, 60_000), 3);
+    assert_eq!(written_records(1, 60_000), 1);
+}

@@ -13,6 +13,7 @@ mod times;
 mod tutorial;
 mod typed;
 mod versions;
+mod windows;
 
 use crate::commands::{done, run};
 use millrace_tests::broker::{Broker, skipped_on_kafka};

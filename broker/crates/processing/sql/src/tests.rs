@@ -178,6 +178,11 @@ fn valid_queries_have_their_golden_plans() {
 }
 
 #[test]
+fn windows_without_a_grace_period_have_their_golden_plans() {
+    check_golden("windows.txt", true);
+}
+
+#[test]
 fn wrong_queries_have_their_golden_errors() {
     check_golden("errors.txt", false);
 }
@@ -317,7 +322,7 @@ fn queries_with_exchanged_words_are_planned_or_refused_with_a_reason() {
             2 => format!("WITH w AS ({}) SELECT * FROM w LEFT JOIN w v USING (_key)", words.concat()),
             _ => words.concat(),
         };
-        match planned(["topic allows", "topic berlin", "stored", "produce flights"][below(4)], &text) {
+        match planned(["topic allows", "topic berlin", "stored", "produce flights", "corrects"][below(5)], &text) {
             Ok(_) => valid += 1,
             Err(error) => assert!(!error.message.contains("bug"), "{text}: {error}"),
         }
