@@ -1,5 +1,6 @@
 //! Queries in topic files and on the command line. This file has what the tests of the files share.
 
+mod arrival;
 mod failover;
 mod faults;
 mod files;

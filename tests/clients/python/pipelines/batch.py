@@ -1,5 +1,6 @@
 """Runs several cases at once on one cluster, and compares their outputs with the expected results."""
 
+import collections
 import contextlib
 import datetime
 import json
@@ -7,6 +8,7 @@ import random
 import re
 import time
 from collections.abc import Callable
+from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 
@@ -14,21 +16,27 @@ from cases import Case, Results
 from harness.cluster import Cluster
 from harness.waiting import PATIENCE
 from harness.web import Refused
-from inputs import Record
+from inputs import ROUNDS, Record
 
-ROUNDS = 4
 SHOWN = 5
 EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 
 
 class Batch:
+    # The first kill meets the backlogs in their first steps, and the second one the closing of the windows.
+    KILL_ROUNDS = (1, ROUNDS)
+    # The seconds for which a single node stays down.
+    OUTAGE = 0.0
+
     def __init__(self, cluster: Cluster, cases: list[Case], patience: float) -> None:
         self.cluster, self.cases, self.patience = cluster, cases, patience
         self.outputs: dict[str, list[Record]] = {case.output.name: [] for case in cases}
         self.lags: dict[str, int | None] = {}
         # The reasons by seed.
         self.failures: dict[int, str] = {}
-        self.kills = 0
+        # The inputs that have records, and what the report counts.
+        self.written: set[str] = set()
+        self.counts = collections.Counter[str](kills=0)
         config = {"bootstrap.servers": cluster.bootstrap(), "log_level": 0, "reconnect.backoff.max.ms": 200}
         self.producer = Producer(config | {"enable.idempotence": True, "linger.ms": 50})
         config |= {"group.id": "reader", "enable.auto.commit": False, "isolation.level": "read_committed"}
@@ -55,8 +63,7 @@ class Batch:
             self.cluster.start()
             if number == 1:
                 self.attach(backlog)
-            # The first kill meets the backlogs in their first steps, and the second one the closing of the windows.
-            if kills and number in (1, ROUNDS):
+            if kills and number in self.KILL_ROUNDS:
                 self.kill(rng)
             elif number < ROUNDS:
                 self.wait(live, self.has_read_input)
@@ -71,8 +78,9 @@ class Batch:
         self.read(0)
         self.read(rng.uniform(0, 0.3))
         rng.choice(self.cluster.nodes).kill()
-        self.kills += 1
+        self.counts["kills"] += 1
         if len(self.cluster.nodes) == 1:
+            time.sleep(self.OUTAGE)
             self.cluster.start()
 
     def attach(self, cases: list[Case]) -> None:
@@ -101,8 +109,8 @@ class Batch:
                 errors.append(error)
 
         for topic in (topic for case in cases for topic in case.inputs):
-            begin, end = (len(topic.records) * it // ROUNDS for it in (number, number + 1))
-            for key, value, timestamp, partition in topic.markers if number == ROUNDS else topic.records[begin:end]:
+            for key, value, timestamp, partition in topic.round(number):
+                self.written.add(topic.name)
                 self.producer.produce(topic.name, value, key, partition, on_delivery=delivered, timestamp=timestamp)
         if self.producer.flush(PATIENCE) or errors:
             raise RuntimeError(f"records are not acknowledged: {errors[:1]}\n{self.cluster.problems()}")
@@ -112,22 +120,31 @@ class Batch:
         found = False
         while (message := self.consumer.poll(0 if found else timeout)) is not None:
             if (error := message.error()) is None:
-                key, value = (None if it is None else it.decode() for it in (message.key(), message.value()))
-                self.outputs[str(message.topic())].append(Record(key or "", value, message.timestamp()[1], 0))
+                self.take(message)
                 found = True
             elif error.code() == KafkaError._AUTO_OFFSET_RESET:
                 raise RuntimeError(f"an output has lost committed records: {error}")
         return found
 
+    def take(self, message: Message) -> None:
+        key, value = (None if it is None else it.decode() for it in (message.key(), message.value()))
+        self.outputs[str(message.topic())].append(Record(key or "", value, message.timestamp()[1], 0))
+
+    def react(self, problems: list[dict[str, Any]]) -> None:
+        """Gets the broker's problems about once in a second, while a case is waited for."""
+
     def wait(self, cases: list[Case], is_done: Callable[[Case], bool]) -> None:
         """Waits for each case. Those that are left fail when nothing has moved for the time of `patience`."""
-        moved = time.monotonic()
+        moved = asked = time.monotonic()
         while cases := [case for case in cases if case.seed not in self.failures]:
             before, self.lags = self.lags, lags_of(self.cluster)
             if self.read(0) or self.lags != before:
                 moved = time.monotonic()
             if not (cases := [case for case in cases if not is_done(case)]):
                 return
+            if time.monotonic() > asked + 1:
+                self.react(self.cluster.problems())
+                asked = time.monotonic()
             # After a kill, a plugin is listed as halted for some seconds while its coordinators move.
             if (quiet := time.monotonic() - moved) > min(30, self.patience):
                 halted = [it for it in self.cluster.problems() if it["code"] == "plugin-halted"]
@@ -137,21 +154,22 @@ class Batch:
             time.sleep(0.2)
 
     def has_read_input(self, case: Case) -> bool:
-        for topic in case.inputs:
+        for topic in (topic for topic in case.inputs if topic.name in self.written):
             lags = [lag for group, lag in self.lags.items() if group.startswith(f"millrace-follow/{topic.name}/")]
             if not lags or any(lag != 0 for lag in lags):
                 return False
         return True
 
+    def has_no_lag(self, case: Case) -> bool:
+        return self.has_read_input(case) and all(lag == 0 for group, lag in self.lags.items() if is_about(case, group))
+
     def is_decided(self, case: Case) -> bool:
         """Returns true if the case has ended with the right results, or has a result that nothing can take back."""
-        if not self.has_read_input(case):
+        # Without results of markers, only the lags show that no further result is on its way.
+        if not (self.has_read_input(case) if case.expected_markers else self.has_no_lag(case)):
             return False
         results, markers = case.results(self.outputs[case.output.name])
         if case.expected_markers - markers:
-            return False
-        # Without results of markers, only the lags show that no further result is on its way.
-        if not case.expected_markers and any(lag != 0 for group, lag in self.lags.items() if is_about(case, group)):
             return False
         return results == case.expected or (not case.is_table() and bool(results - case.expected))
 

@@ -5,6 +5,7 @@ import dataclasses
 import functools
 import json
 import random
+import threading
 from collections.abc import Iterable
 
 import duckdb
@@ -23,14 +24,17 @@ LOAD = """
         max((it ->> 2)::BIGINT) OVER (PARTITION BY it ->> 3 ORDER BY seq) AS clock, (it ->> 3)::BIGINT AS part, seq
     FROM (SELECT unnest(records) AS it, generate_subscripts(records, 1) AS seq
         FROM (SELECT ?::JSON::JSON[] AS records))"""
+THREAD = threading.local()
 
 # A key, a value in a canonical form, and a timestamp. A row of a table has no timestamp.
 Results = collections.Counter[tuple[str, str | None, int | None]]
 
 
-@functools.cache
 def database() -> duckdb.DuckDBPyConnection:
-    return duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+    """Returns the database of this thread."""
+    if not hasattr(THREAD, "database"):
+        THREAD.database = duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+    return THREAD.database
 
 
 def canonical(value: str | None) -> str | None:

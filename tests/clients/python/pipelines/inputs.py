@@ -26,6 +26,8 @@ MIDNIGHTS = [
     ("Pacific/Kiritimati", "2006-01-01T00:00+14:00"),  # A year begins.
 ]
 MOST_PARTITIONS = 6
+# The records of a topic are sent in so many rounds, and its markers in a further one.
+ROUNDS = 4
 
 
 class Record(NamedTuple):
@@ -43,6 +45,12 @@ class Topic:
     # Both lists are in the order in which they are sent.
     records: list[Record]
     markers: list[Record]
+    # The number of records that have been sent at the end of each round. By default, each round has an equal part.
+    ends_of_rounds: list[int] | None = None
+
+    def round(self, number: int) -> list[Record]:
+        ends = [0, *(self.ends_of_rounds or (len(self.records) * (it + 1) // ROUNDS for it in range(ROUNDS)))]
+        return self.markers if number == ROUNDS else self.records[ends[number] : ends[number + 1]]
 
 
 def murmur2(key: str) -> int:

@@ -5,6 +5,7 @@ order ends with all columns, so the rows of a tie are equal.
 """
 
 import dataclasses
+import datetime
 import random
 import re
 from collections.abc import Callable
@@ -76,6 +77,13 @@ class Query:
         self.duckdb: list[str] = []
         self.kinds: list[str] = []
         self.relations: list[Relation] = []
+        # With a grace period, the operators that use the time append their results. Without one, they correct them.
+        self.has_grace = False
+        # The day of the earliest rows, in UTC.
+        self.first_day = datetime.date(1970, 1, 1)
+        # Whether the query has only one operator with state, and how far before a row that can need others.
+        self.has_one_state = False
+        self.reach = 0
 
     def define(self, kind: str, ours: str, duckdb: str = "", *, appends: bool, has_time: bool = False) -> Relation:
         relation = Relation(f"r{len(self.relations)}", appends, has_time)
@@ -87,6 +95,15 @@ class Query:
 
     def interval(self, units: int) -> str:
         return f"INTERVAL '{units * self.unit // 1000}' SECOND"
+
+    def looking_back(self, units: int) -> str:
+        """Returns an interval by which a row can follow another one that it needs."""
+        self.reach = max(self.reach, units * self.unit)
+        return self.interval(units)
+
+    def timed(self, kind: str, ours: str, duckdb: str = "", *, has_time: bool = True) -> Relation:
+        """Defines an operator that waits for the stream time if there is a grace period."""
+        return self.define(kind, ours, duckdb, appends=self.has_grace, has_time=has_time)
 
     def keys(self) -> list[str]:
         return self.rng.choice([["k"], ["k"], ["g"], ["k", "g"], []])
@@ -106,10 +123,17 @@ class Query:
 
     def other(self, *, has_time: bool) -> Relation:
         """Returns the second input of a join or a union."""
+        if self.has_one_state:
+            return self.stream()
         if self.rng.random() < 0.3:
             return self.rng.choice([it for it in self.relations if it.has_time or not has_time])
         other = self.source(self, "stream" if has_time else self.rng.choice(["stream", "table"]))
         return self.rng.choice([self.filter, self.project, self.window if has_time else self.group])(other)
+
+    def stream(self) -> Relation:
+        """Returns a new stream that has passed no state."""
+        stream = self.source(self, "stream")
+        return self.rng.choice([self.filter, self.project])(stream) if self.rng.random() < 0.5 else stream
 
     def filter(self, it: Relation) -> Relation:
         text = f"SELECT * FROM {it} WHERE {self.rng.choice(CONDITIONS)}"
@@ -192,6 +216,30 @@ class Query:
         ]
         return self.define("subquery", self.rng.choice(forms), appends=False)
 
+    def share(self, it: Relation) -> Relation:
+        """Divides by a count, which is zero before the first row, and at times while updated rows pass."""
+        positive, rest = "100 * count(*) FILTER (WHERE v > 0)", "max(d) AS d, max(t) AS t"
+        groups = f"SELECT k, count(*) AS g, {{}} AS v, {rest} FROM {it} GROUP BY k"
+        forms = [
+            f"SELECT min(k) AS k, count(*) AS g, {positive} / count(*) AS v, {rest} FROM {it}",
+            groups.format(f"{positive} / (SELECT count(*) FROM {it})"),
+            groups.format(f"{positive} / CAST(sum(count(*)) OVER () AS BIGINT)"),
+            f"SELECT k, g, 1000 * (g % 1000) / (SELECT count(*) FROM {it}) AS v, d, t FROM {it}",
+        ]
+        text = self.rng.choice(forms)
+        return self.define("share", text, text.replace(" / ", " // "), appends=False)
+
+    def recent(self, it: Relation) -> Relation:
+        """Keeps the rows of the last days, as far back as it takes to cut through the generated ones."""
+        first = self.first_day + datetime.timedelta(days=self.rng.randint(0, 1))
+        day = self.rng.choice(["CAST(t AS DATE)", "CAST(t AS DATE) + CAST(g % 3 AS INT)"])
+        text = f"SELECT * FROM {it} WHERE {day} {self.rng.choice(['>', '>='])} {{}}"
+        now, fixed = datetime.datetime.now(datetime.UTC), f"DATE '{first}'"
+        # The date must not change while the case runs.
+        is_near_midnight = (now + datetime.timedelta(minutes=30)).date() != now.date()
+        bound = fixed if is_near_midnight else f"current_date - {(now.date() - first).days}"
+        return self.define("recent", text.format(bound), text.format(fixed), appends=False)
+
     def series(self, it: Relation) -> Relation:
         text = f"SELECT k, e AS g, v, d, t FROM {it} CROSS JOIN generate_series(g % 3, 0, -2) AS s (e)"
         return self.define("series", text, appends=it.appends, has_time=it.has_time)
@@ -233,22 +281,20 @@ class Query:
         return self.define("frame", f"SELECT k, g, CAST({call} AS BIGINT) AS v, d, t FROM {it}", appends=False)
 
     def time_range(self, it: Relation) -> Relation:
-        frame = self.rng.choice(["", f"RANGE {self.interval(self.rng.choice([0, 1, 5]))} PRECEDING"])
+        frame = self.rng.choice(["", f"RANGE {self.looking_back(self.rng.choice([0, 1, 5]))} PRECEDING"])
         call = self.rng.choice(["max(v)", "min(v)", "count(v)", "sum(g)", "count(*) FILTER (WHERE g > 0)"])
         value = f"CAST({call} OVER ({partition(self.keys())} ORDER BY t {frame}) AS BIGINT)"
-        return self.define("range", f"SELECT k, g, {value} AS v, d, t FROM {it}", appends=True, has_time=True)
+        return self.timed("range", f"SELECT k, g, {value} AS v, d, t FROM {it}")
 
     def first(self, it: Relation) -> Relation:
         text = self.ranked(ALL, it.name, self.over(self.keys(), "t"), 1)
-        return self.define("first", text, appends=True, has_time=True)
+        return self.timed("first", text)
 
     def lag(self, it: Relation) -> Relation:
         over, frame = self.over(self.keys(), "t"), self.rng.choice(["2", "UNBOUNDED"])
         call = self.rng.choice(["lag(v)", "lag(v, 2)", "lag(v, 1, g)", "row_number()", "max(v)", "count(v)"])
         over += f" ROWS BETWEEN {frame} PRECEDING AND CURRENT ROW" if call.startswith(("max", "count")) else ""
-        return self.define(
-            "over", f"SELECT k, g, {call} OVER ({over}) AS v, d, t FROM {it}", appends=True, has_time=True
-        )
+        return self.timed("over", f"SELECT k, g, {call} OVER ({over}) AS v, d, t FROM {it}")
 
     def windows(self, kind: str, it: Relation, keys: list[str], step: int, steps: int = 3) -> tuple[str, str]:
         """Returns the rows with their windows, for each of the two systems."""
@@ -264,7 +310,7 @@ class Query:
             to_utc = f"AT TIME ZONE '{self.zone}' AT TIME ZONE 'UTC'"
             bounds = (f"{day} {to_utc}", f"({day} + INTERVAL 1 DAY) {to_utc}")
         elif kind == "session":
-            ours = f"TABLE(SESSION(TABLE {it} {by}, DESCRIPTOR(t), {one}))"
+            ours = f"TABLE(SESSION(TABLE {it} {by}, DESCRIPTOR(t), {self.looking_back(step)}))"
             begins = f"SELECT *, coalesce(t - lag(t) OVER ({by} ORDER BY t) > {one}, true) AS begins FROM {it}"
             source = f"(SELECT *, sum(begins::INT) OVER ({by} ORDER BY t) AS session FROM ({begins}))"
             session = f"OVER (PARTITION BY {', '.join([*keys, 'session'])})"
@@ -295,7 +341,7 @@ class Query:
                 f"SELECT {self.aggregates(keys)}, window_time AS t FROM {{}} GROUP BY {', '.join(groups)}, window_time"
             )
             text += self.having()
-        return self.define(kind, *map(text.format, sources), appends=True, has_time=True)
+        return self.timed(kind, *map(text.format, sources))
 
     def joined(self, kind: str, condition: str) -> str:
         """Returns a join with places for its two sides."""
@@ -315,16 +361,20 @@ class Query:
         return self.define("regular join", text, appends=False)
 
     def interval_join(self, it: Relation) -> Relation:
-        kind, (low, high) = self.join_kind(), (self.interval(self.rng.choice([0, 1, 5])) for _ in range(2))
-        bounds = [f"b.t BETWEEN a.t - {low} AND a.t + {high}", f"b.t > a.t + {low} AND b.t - {self.interval(9)} < a.t"]
-        text = self.joined(kind, f" AND {self.rng.choice(bounds)}").format(it, self.other(has_time=True))
-        return self.define("interval join", text, appends=True, has_time=kind != "FULL")
+        kind, (low, high) = self.join_kind(), (self.looking_back(self.rng.choice([0, 1, 5])) for _ in range(2))
+        bounds = f"b.t BETWEEN a.t - {low} AND a.t + {high}"
+        if self.rng.random() < 0.5:
+            bounds = f"b.t > a.t + {low} AND b.t - {self.looking_back(9)} < a.t"
+        other = self.other(has_time=True)
+        text = self.joined(kind, f" AND {bounds}").format(it, other)
+        appends = self.has_grace or (kind == "INNER" and it.appends and other.appends)
+        return self.define("interval join", text, appends=appends, has_time=kind != "FULL")
 
     def window_join(self, it: Relation) -> Relation:
         kind, step = self.rng.choice(["tumble", "hop"]), self.rng.choice([2, 5])
         left, right = (self.windows(kind, side, [], step) for side in (it, self.other(has_time=True)))
         text = self.joined(self.join_kind(), " AND a.window_start = b.window_start AND a.window_end = b.window_end")
-        return self.define("window join", *map(text.format, left, right), appends=True)
+        return self.timed("window join", *map(text.format, left, right), has_time=False)
 
     def extreme(self, it: Relation) -> Relation:
         """Joins the rows of each window with their own maximum or minimum."""
@@ -335,7 +385,7 @@ class Query:
         on = "".join(f"a.{key} = b.{key} AND " for key in groups) + f"a.{value} {reaches} b.peak"
         text = f"SELECT a.k, a.g, a.v, b.peak + a.d AS d, a.t FROM {{0}} AS a JOIN ({peaks}) AS b ON {on}"
         sources = self.windows(self.rng.choice(["tumble", "hop"]), it, [], self.rng.choice([2, 5]))
-        return self.define("extreme", *map(text.format, sources), appends=True, has_time=True)
+        return self.timed("extreme", *map(text.format, sources))
 
     def twice(self, it: Relation) -> Relation:
         """Uses a relation with state in two ways."""
@@ -360,7 +410,7 @@ class Query:
         text = f"SELECT a.k, b.g, a.v, b.d, a.t FROM {it} AS a {kind} JOIN {{}} AS b ON a.k = b.k"
         duckdb = text.format(f"{table}_versions") + " AND b.t <= a.t AND a.t < b.replaced"
         ours = text.format(f"{table} FOR SYSTEM_TIME AS OF a.t")
-        return self.define("temporal join", ours, duckdb, appends=True, has_time=True)
+        return self.timed("temporal join", ours, duckdb)
 
     def draw(self) -> str:
         """Defines up to four relations on top of each other, and returns the final SELECT."""
@@ -370,7 +420,15 @@ class Query:
             kinds += [self.group, self.top, self.join, self.twice] * 2 + [self.look_up]
             kinds += [self.grouping_sets, self.subquery, self.series, self.rank, self.frame]
             kinds += [self.set_operation, self.distinct_on, self.ties, self.lateral, self.asof_join]
+            kinds += [self.share] * 2 + [self.recent] * (0 if self.has_grace else 2)
             timed = [self.window] * 6 + [self.interval_join] * 3 + [self.lag, self.time_range, self.temporal_join] * 2
             timed += [self.first, self.window_join, self.extreme]
             relation = self.rng.choice(kinds + timed * relation.has_time)(relation)
         return f"SELECT {self.rng.choice(['*', '*', 'v, d', 'k, t', 'g'])} FROM {relation}"
+
+    def draw_one_state(self) -> str:
+        """Defines one operator with a floor. Its rows are records of the sources, so DuckDB can leave late ones out."""
+        self.has_one_state = True
+        kinds = [self.window] * 5 + [self.interval_join] * 3
+        kinds += [self.lag, self.time_range, self.temporal_join, self.window_join]
+        return f"SELECT * FROM {self.rng.choice(kinds)(self.stream())}"

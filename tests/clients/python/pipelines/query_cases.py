@@ -1,46 +1,63 @@
 """A seed gives a topic that is defined by a query, its inputs, and the result of that query in DuckDB."""
 
+import collections
 import dataclasses
 import datetime
 import decimal
-import functools
-import gzip
-import itertools
 import json
-import os
-import pathlib
 import random
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 from cases import MOST_ROWS, UPSTREAM_IDLE, Case, Results, database
-from inputs import MIDNIGHTS, Record, Topic, Traffic
+from inputs import MIDNIGHTS, Record, Topic
 from queries import ALL, Query, Relation
+from query_inputs import END, FIELDS, Inputs, Mode, Row
 
-# The time of the record that ends each partition. The queries leave it out, but it closes their windows.
-END = 1_600_000_000_000
-MOST_PARTITIONS = 3
-TEXTS = ["a", "b", None, "", "ä\"'\\", "a\n", "😀", "A", "a b", "z" * 300]
-INTEGERS = [None, 0, 1, -1, 2**63 - 1, -(2**63), 2**53 + 1]
-DECIMALS = [None, "0", "-0.01", "1.5", "1.50", "9999999999999999.99", "-9999999999999999.99"]
+MODES = [Mode.DEFAULT] * 4 + [Mode.TINY_STATE, Mode.GRACE]
 TYPES = {"k": "TEXT", "g": "BIGINT", "v": "BIGINT", "d": "DECIMAL(18, 2)", "t": "TIMESTAMPTZ"}
 LOAD = """
-    CREATE OR REPLACE TABLE {} AS
-    SELECT it ->> 0 AS key, it ->> 1 AS value, (it ->> 1)::JSON ->> 'k' AS k, ((it ->> 1)::JSON ->> 'g')::BIGINT AS g,
-        ((it ->> 1)::JSON ->> 'v')::BIGINT AS v, ((it ->> 1)::JSON ->> 'd')::DECIMAL(18, 2) AS d,
-        epoch_ms(coalesce((it ->> 1)::JSON ->> 't', it ->> 2)::BIGINT) AS t, seq
-    FROM (SELECT unnest(records) AS it, generate_subscripts(records, 1) AS seq
-        FROM (SELECT ?::JSON::JSON[] AS records))"""
-Row = dict[str, Any]
+    CREATE OR REPLACE TABLE {log} AS
+    SELECT key, value, value ->> '{k}' AS k, (value ->> '{g}')::BIGINT AS g, (value ->> '{v}')::BIGINT AS v,
+        (value ->> '{d}')::DECIMAL(18, 2) AS d, epoch_ms(coalesce(value ->> '{t}', stamp)::BIGINT) AS t, seq
+    FROM (SELECT it ->> 0 AS key, (it ->> 1)::JSON AS value, it ->> 2 AS stamp, seq
+        FROM (SELECT unnest(records) AS it, generate_subscripts(records, 1) AS seq
+            FROM (SELECT ?::JSON::JSON[] AS records)))
+    WHERE (value ->> 'ends') IS NULL"""
+VERSIONS = f"""
+    CREATE OR REPLACE TABLE {{0}}_versions AS
+    SELECT {ALL}, lead(t, 1, 'infinity') OVER (PARTITION BY key ORDER BY seq) AS replaced
+    FROM {{0}}_log QUALIFY value IS NOT NULL"""
 
 
-@functools.cache
-def flights() -> list[str]:
-    """Returns all of nycflights13 in a campaign, and otherwise the flights of the quickstart."""
-    if path := os.environ.get("MILLRACE_FLIGHTS"):
-        return pathlib.Path(path).read_text().splitlines()
-    sample = pathlib.Path(__file__).parents[4] / "examples/quickstart/flights.jsonl.gz"
-    return gzip.decompress(sample.read_bytes()).decode().splitlines()
+class Place(NamedTuple):
+    """Where a record is stored."""
+
+    topic: str
+    partition: int
+    offset: int
+
+
+class Source(NamedTuple):
+    topic: Topic
+    # The name of its relation, and the names of its fields.
+    relation: str
+    spelled: dict[str, str]
+
+    def placed(self) -> dict[Place, Record]:
+        """Returns the records in the order in which they are sent."""
+        ends, records = collections.Counter[int](), {}
+        for record in self.topic.records:
+            records[Place(self.topic.name, record.partition, ends[record.partition])] = record
+            ends[record.partition] += 1
+        return records
+
+    def times(self) -> dict[Place, int]:
+        """Returns the time that the query takes for each record."""
+        return {
+            place: json.loads(record.value)[self.spelled["t"]] if record.value else record.timestamp
+            for place, record in self.placed().items()
+        }
 
 
 def canonical(row: Row) -> str:
@@ -54,36 +71,41 @@ def canonical(row: Row) -> str:
     return json.dumps({name: spelled(name, value) for name, value in row.items()}, ensure_ascii=False)
 
 
-@dataclasses.dataclass
+@dataclasses.dataclass(kw_only=True)
 class QueryCase(Case):
-    """`plugins` has the rest of the output's file."""
-
-    query: str = ""
+    mode: Mode
+    # The table `[query]`, with values as TOML has them.
+    settings: dict[str, str] = dataclasses.field(default_factory=dict)
     columns: dict[str, str] = dataclasses.field(default_factory=dict)
-    grace: int = 0
-    operators: list[str] = dataclasses.field(default_factory=list)
-    may_update: bool = False
+    sources: list[Source] = dataclasses.field(default_factory=list)
+    query: Query = dataclasses.field(init=False)
+    # The SELECT after the relations of the query.
+    select: str = ""
+    traits: list[str] = dataclasses.field(default_factory=list)
     is_compacted: bool = False
+    # The records that are in the dead letters.
+    late: set[Place] = dataclasses.field(default_factory=set)
 
     def kinds(self) -> list[str]:
-        return self.operators
+        return [self.mode.value, *self.query.kinds, *self.traits]
 
     def files(self, *, with_plugins: bool) -> dict[str, str]:
         files = super().files(with_plugins=False)
         name = f"{self.output.name}.toml"
         del files[name]
-        if "temporal join" in self.operators:
+        if "temporal join" in self.query.kinds:
             files = {file: f'{text}"min.compaction.lag.ms" = {2 * END}\n' for file, text in files.items()}
         text = f'[topic]\nname = "{self.output.name}"\npartitions = {self.output.partitions}\n'
         text += 'config = { "retention.ms" = -1 }\n'
         if with_plugins:
-            text += f"query = '''\n{self.query}\n'''\n[query]\ngrace = '{self.grace}ms'\n{self.plugins}[columns]\n"
-            text += "".join(f'{topic} = "{columns}"\n' for topic, columns in self.columns.items())
+            text += "query = '''\nWITH " + ",\n".join(self.query.ours) + f"\n{self.select}\n'''\n[query]\n"
+            text += "".join(f"{key} = {value}\n" for key, value in self.settings.items())
+            text += "[columns]\n" + "".join(f'{topic} = "{columns}"\n' for topic, columns in self.columns.items())
         return {name: text} | files
 
     def note_output(self, *, is_compacted: bool) -> str | None:
         self.is_compacted = is_compacted
-        return "its results should only be appended" if is_compacted and not self.may_update else None
+        return "its results should only be appended" if is_compacted and self.query.relations[-1].appends else None
 
     def is_table(self) -> bool:
         return self.is_compacted
@@ -96,114 +118,105 @@ class QueryCase(Case):
             ("", it and canonical(json.loads(it, parse_float=decimal.Decimal)), None) for it in values
         ), Results()
 
+    def compute(self) -> bool:
+        """Sets the expected results of the records that are not late.
 
-class Inputs:
-    """Makes the topics of a case as its query asks for them."""
-
-    def __init__(self, rng: random.Random, case: QueryCase) -> None:
-        self.rng, self.case, self.traffic = rng, case, Traffic.draw(rng)
-        self.first_flight = rng.randrange(len(flights()) - 300) if rng.random() < 0.25 else None
-
-    def rows(self) -> list[Row]:
-        """Returns rows in the order of their arrival."""
-        rng, traffic, count = self.rng, self.traffic, self.rng.randint(10, 90)
-        if self.first_flight is not None:
-            chosen = (json.loads(flights()[self.first_flight + it]) for it in sorted(rng.sample(range(300), count)))
-            return [
-                {"k": it["carrier"], "g": it["flight"] % 5, "v": it["dep_delay"], "d": it["distance"] / 100}
-                | {"t": int(datetime.datetime.fromisoformat(it["time_hour"]).timestamp() + 60 * it["minute"]) * 1000}
-                for it in chosen
-            ]
-        rows: list[Row] = [
-            {
-                "k": rng.choice(TEXTS[: traffic.keys + 1]),
-                "g": rng.choice([None, 0, 1, 2, 3, -1]),
-                "v": rng.choice(INTEGERS) if rng.random() < 0.3 else rng.randint(-20, 50),
-                "d": rng.choice(DECIMALS) if rng.random() < 0.3 else rng.randint(-999, 999) / 100,
-                "t": traffic.begin + rng.randrange(0, traffic.span, traffic.tick),
-            }
-            for _ in range(count)
-        ]
-        # Bursts give mini-batches several rows.
-        for earlier, row in itertools.pairwise(rows if rng.random() < 0.5 else []):
-            row["t"] = earlier["t"] + rng.choice([0, 0, 1, 100]) if rng.random() < 0.85 else row["t"]
-        return sorted(rows + rng.sample(rows, count // 8), key=lambda it: it["t"] + rng.randint(0, traffic.disorder))
-
-    def topic(self, kind: str, *, has_own_time: bool) -> Topic:
-        rng, rows, latest, spread = self.rng, self.rows(), 0, self.rng.choice([1000, 10**9])
-        name = f"case{self.case.seed}-in{len(self.case.inputs)}"
-        topic = Topic(name, rng.randint(1, MOST_PARTITIONS), kind != "stream", [], [])
-        # Compaction takes the last version in the log for the newest one.
-        for row in sorted(rows, key=lambda it: it["t"]) if kind == "versions" else rows:
-            latest, key = max(latest, row["t"]), rng.randrange(12)
-            self.case.grace = max(self.case.grace, latest - row["t"])
-            value = json.dumps({name: it for name, it in row.items() if it is not None or rng.random() < 0.5})
-            is_deleted = topic.is_compacted and rng.random() < 0.15
-            timestamp = END + rng.randrange(spread) if has_own_time else row["t"]
-            topic.records.append(Record(str(key), None if is_deleted else value, timestamp, key % topic.partitions))
-        marker = json.dumps({"t": END, "ends": True})
-        topic.markers = [Record(f"end{it}", marker, END, it) for it in range(topic.partitions)]
-        return topic
-
-    def source(self, query: Query, kind: str) -> Relation:
-        has_own_time = kind != "versions" and self.rng.random() < 0.5
-        topic, columns = self.topic(kind, has_own_time=has_own_time), {it: it for it in TYPES}
-        self.case.inputs.append(topic)
-        if self.rng.random() < 0.7:
-            self.case.columns[topic.name] = ", ".join(f"{name} {of}" for name, of in TYPES.items()) + ", ends BOOLEAN"
-        else:
-            columns = {name: f"CAST({name} AS {of})" for name, of in TYPES.items()}
-        columns |= {} if has_own_time else {"t": "_timestamp"}
-        # Grouping by the key of the records needs no internal topic.
-        by_key = kind == "stream" and self.rng.random() < 0.15
-        columns |= {"k": "_key"} if by_key else {}
-        listed = ", ".join(f"{text} AS {name}" for name, text in columns.items())
-        log, versions = (f"r{len(query.relations)}_{it}" for it in ("log", "versions"))
-        database().execute(LOAD.format(log), [json.dumps(topic.records)])
-        duckdb = f"SELECT {'key' if by_key else 'k'} AS {ALL} FROM {log}"
-        if topic.is_compacted:
-            database().execute(
-                f"CREATE OR REPLACE TABLE {versions} AS SELECT {ALL}, lead(t, 1, 'infinity') "
-                f"OVER (PARTITION BY key ORDER BY seq) AS replaced FROM {log} QUALIFY value IS NOT NULL"
-            )
-            duckdb = f"SELECT {ALL} FROM {versions} WHERE replaced = 'infinity'"
-        ours, appends = f'SELECT {listed} FROM "{topic.name}" WHERE ends IS NULL', not topic.is_compacted
-        name = kind if self.first_flight is None else f"{kind} of flights"
-        return query.define(name, ours, duckdb, appends=appends, has_time=appends)
+        Returns false if a relation has no rows or too many, although no record is late.
+        """
+        db = database()
+        for source in self.sources:
+            records = [record for place, record in source.placed().items() if place not in self.late]
+            db.execute(LOAD.format(log=f"{source.relation}_log", **source.spelled), [json.dumps(records)])
+            if source.topic.is_compacted:
+                db.execute(VERSIONS.format(source.relation))
+        for relation, text in zip(self.query.relations, self.query.duckdb, strict=True):
+            [(count,)] = db.execute(f"CREATE OR REPLACE TABLE {relation} AS {text}").fetchall()
+            if not self.late and not 0 < count <= MOST_ROWS // 4:
+                return False
+        result = db.execute(self.select)
+        names = [column[0] for column in result.description]
+        self.expected = Results(("", canonical(dict(zip(names, it, strict=True))), None) for it in result.fetchall())
+        return True
 
 
-def may_look_up(kinds: list[str]) -> bool:
-    """A join of a table and a stream with windows is a look-up even without AS OF."""
-    words = {word for kind in kinds for word in kind.split()}
+def spellings(rng: random.Random) -> dict[str, str]:
+    """Returns the names of the fields, in a fifth of the calls with some in capitals."""
+    share = rng.choice([0, 0, 0, 0, 0.5])
+    return {name: name.upper() if rng.random() < share else name for name in FIELDS}
+
+
+def add_source(case: QueryCase, inputs: Inputs, kind: str) -> Relation:
+    rng, relation = inputs.rng, f"r{len(case.query.relations)}"
+    # The records, the declaration and the query each have their own letter case.
+    stored, declared, columns = spellings(rng), spellings(rng), spellings(rng)
+    if not stored == declared == columns:
+        inputs.traits.add("letter cases")
+    has_own_time = kind != "versions" and rng.random() < 0.5
+    topic = inputs.topic(f"case{case.seed}-in{len(case.inputs)}", kind, stored, has_own_time=has_own_time)
+    case.inputs.append(topic)
+    case.sources.append(Source(topic, relation, stored))
+
+    if rng.random() < 0.7:
+        types = [f"{declared[name]} {of}" for name, of in TYPES.items()] + ["ends BOOLEAN"] * bool(topic.markers)
+        case.columns[topic.name] = ", ".join(types)
+    else:
+        columns = {name: f"CAST({columns[name]} AS {of})" for name, of in TYPES.items()}
+    if not has_own_time:
+        columns["t"] = "_timestamp"
+    # Grouping by the key of the records needs no internal topic.
+    by_key = kind == "stream" and rng.random() < 0.15
+    if by_key:
+        columns["k"] = "_key"
+
+    listed = ", ".join(f"{text} AS {name}" for name, text in columns.items())
+    ours = f'SELECT {listed} FROM "{topic.name}"' + (" WHERE ends IS NULL" if topic.markers else "")
+    duckdb = f"SELECT {'key' if by_key else 'k'} AS {ALL} FROM {relation}_log"
+    if topic.is_compacted:
+        duckdb = f"SELECT {ALL} FROM {relation}_versions WHERE replaced = 'infinity'"
+    name = kind if inputs.first_flight is None else f"{kind} of flights"
+    return case.query.define(name, ours, duckdb, appends=kind == "stream", has_time=kind == "stream")
+
+
+def draw_settings(inputs: Inputs) -> dict[str, str]:
+    rng, settings = inputs.rng, {}
+    if inputs.mode == Mode.GRACE:
+        # Mini-batches for windows are no longer than the unit of the grace period.
+        grace = inputs.disorder + -inputs.disorder % rng.choice([1, 1000])
+        settings = {"grace": f"'{grace}ms'", "upstream-idle": f"'{UPSTREAM_IDLE}'", "idle-timeout": "'1h'"}
+    elif inputs.mode == Mode.TINY_STATE:
+        settings["state"] = f"'{rng.choice([4, 8, 16])}KiB'"
+    if inputs.mode == Mode.GRACE or rng.random() < 0.3:
+        for key, values in [("partitions", ["2"]), ("on-fault", ["'drop'"]), ("mini-batch", ["true", "false"])]:
+            if rng.random() < 0.5:
+                settings[key] = rng.choice(values)
+    return settings
+
+
+def may_look_up(case: QueryCase) -> bool:
+    """With a grace period, a join of a table and a stream with windows is a look-up even without AS OF."""
+    words = {word for kind in case.query.kinds for word in kind.split()}
     has_windows = bool(words & {"tumble", "hop", "cumulate", "session", "day", "window"})
-    return "look-up" in words or ({"regular", "table"} <= words and has_windows)
+    return "look-up" in words or (case.mode == Mode.GRACE and {"regular", "table"} <= words and has_windows)
+
+
+def draw(seed: int, rng: random.Random, mode: Mode) -> QueryCase:
+    output = Topic(f"case{seed}-out", rng.randint(1, 3), False, [], [])
+    case, inputs = QueryCase(seed, rng.random() < 0.7, [], [], output, "", mode=mode), Inputs(rng, mode)
+    # DuckDB takes the second of two midnights for the start of the day.
+    zone = MIDNIGHTS[1][0] if inputs.traffic.zone == "Atlantic/Azores" else inputs.traffic.zone
+    case.query = Query(rng, inputs.unit(), zone, lambda _, kind: add_source(case, inputs, kind))
+    case.query.has_grace = mode == Mode.GRACE
+    case.query.first_day = inputs.first_day()
+    case.select = case.query.draw_one_state() if mode == Mode.TINY_STATE else case.query.draw()
+    case.settings = draw_settings(inputs)
+    case.traits = sorted(inputs.traits)
+    # A look-up finds the rows that its table has when the record is processed.
+    case.is_live &= not may_look_up(case)
+    return case
 
 
 def generate(seed: int) -> QueryCase:
-    rng, db = random.Random(seed), database()
-    while True:
-        output = Topic(f"case{seed}-out", rng.randint(1, MOST_PARTITIONS), False, [], [])
-        settings = f"state = '16MiB'\nupstream-idle = '{UPSTREAM_IDLE}'\n"
-        settings += rng.choice(["", "partitions = 2\n"]) + rng.choice(["", "", "on-fault = 'drop'\n"])
-        settings += rng.choice(["", "mini-batch = true\n"])
-        case = QueryCase(seed, rng.random() < 0.5, [], [], output, settings)
-        inputs = Inputs(rng, case)
-        # DuckDB takes the second of two midnights for the start of the day.
-        zone = MIDNIGHTS[1][0] if inputs.traffic.zone == "Atlantic/Azores" else inputs.traffic.zone
-        query = Query(rng, 1000 if inputs.first_flight is None else 600_000, zone, inputs.source)
-        select = query.draw()
-        created = (
-            db.execute(f"CREATE OR REPLACE TABLE r{at} AS {it}").fetchall() for at, it in enumerate(query.duckdb)
-        )
-        if not all(0 < count <= MOST_ROWS // 4 for [(count,)] in created):
-            continue
-        result = db.execute(select)
-        names = [column[0] for column in result.description]
-        case.expected = Results(("", canonical(dict(zip(names, it, strict=True))), None) for it in result.fetchall())
-        # Mini-batches for windows are no longer than the unit of the grace period.
-        case.grace += -case.grace % rng.choice([1, 1000])
-        case.query = "WITH " + ",\n".join(query.ours) + "\n" + select
-        case.operators, case.may_update = query.kinds, not query.relations[-1].appends
-        # A look-up finds the rows that its table has when the record is processed.
-        case.is_live &= not may_look_up(query.kinds)
-        return case
+    rng = random.Random(seed)
+    while not (case := draw(seed, rng, MODES[seed % len(MODES)])).compute():
+        pass
+    return case
