@@ -111,7 +111,7 @@ impl StatelessStep {
 
     /// Answers for each record of a batch.
     pub fn transform(&self, batch: &Batch, changes: &mut Changes) {
-        let mut answers = Answers { changes, latest: if self.ticks { i64::MIN } else { i64::MAX } };
+        let mut answers = Answers { changes, ticks: self.ticks, previous: i64::MIN };
         if let Writer::Rows { port, key: Some(key), mini_batch: Some(period), .. } = &self.writer
             && matches!(self.source, RowSource::Record(_))
         {
@@ -149,8 +149,7 @@ impl StatelessStep {
         let last = outcomes.iter().filter_map(|(outcome, time, _)| time.filter(|_| outcome.is_ok())).max();
         for (outcome, time, own) in outcomes {
             // Within a period, only the last time needs a tick.
-            let time = time
-                .filter(|time| Some(*time) == last || *time > answers.latest && time - time % period > answers.latest);
+            let time = time.filter(|time| Some(*time) == last || time / period != answers.previous / period);
             answers.push(outcome, time, &mut results[own]);
         }
     }
@@ -170,8 +169,10 @@ fn mark_placeholder(record: &Record, written: &mut Written) {
 /// The answers for a batch.
 struct Answers<'a> {
     changes: &'a mut Changes,
-    /// A record without results becomes a tick if it is after this time.
-    latest: i64,
+    /// Whether a record without results becomes a tick if it has another time than the previous one. The latest time
+    /// would not do, because it can be in the future, where the broker ignores it.
+    ticks: bool,
+    previous: i64,
 }
 
 impl Answers<'_> {
@@ -180,8 +181,8 @@ impl Answers<'_> {
         if let Err(reason) = outcome {
             return self.changes.reject(reason);
         }
-        let reached = time.filter(|time| *time > self.latest);
-        self.latest = reached.unwrap_or(self.latest);
+        let reached = time.filter(|time| self.ticks && *time != self.previous);
+        self.previous = reached.unwrap_or(self.previous);
         let take = |written: &mut Written| NewRecord::from(std::mem::take(written));
         match (results, reached) {
             ([], None) => self.changes.drop_record(),

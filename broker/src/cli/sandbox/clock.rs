@@ -69,11 +69,13 @@ async fn catch_up(running: Rc<Running>) -> Vec<String> {
     let (node, mut behind) = (running.node(), Vec::new());
     let image = node.cluster().image();
     let plugins = Vec::from_iter(image.topics().flat_map(|topic| topic.followers()).map(|(_, follow)| follow));
-    let needs_survey = plugins.len() > 1 && plugins.iter().any(|follow| follow.time.idle_timeout_ms.is_some());
+    let aggregates = plugins.iter().filter(|follow| follow.state_bytes.is_some()).count();
+    // An aggregate passes the news on to a second one.
+    let surveys = if plugins.len() > 1 { u32::try_from(aggregates.min(2)).unwrap_or(0) } else { 0 };
     let wait = async {
         // There are two rounds, because a plugin may write to the topic of another one after that was checked. Between
         // them, an aggregate learns that the plugins before it are idle.
-        for pause in [Duration::ZERO, if needs_survey { SURVEY_DELAY } else { Duration::ZERO }] {
+        for pause in [Duration::ZERO, SURVEY_DELAY * surveys] {
             sleep(pause).await;
             loop {
                 behind = node.plugins_behind().await;

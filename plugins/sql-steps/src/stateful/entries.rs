@@ -340,19 +340,4 @@ impl Context<'_> {
         self.first_due(i64::MIN)?.into_iter().for_each(|time| self.wake_for(time));
         Ok(())
     }
-
-    /// Tells an `idle-timeout` how far it has to advance the time. A state cannot be read backwards, so this is a binary search.
-    pub(super) fn wake_for_last_entry(&mut self) -> Outcome {
-        let Some(mut last) = self.first_due(i64::MIN)? else { return Ok(()) };
-        let mut beyond = i64::MAX;
-        while last < beyond - 1 {
-            let middle = last.midpoint(beyond);
-            match self.first_due(middle)? {
-                Some(time) => last = time,
-                None => beyond = middle,
-            }
-        }
-        self.wake_for(last);
-        Ok(())
-    }
 }

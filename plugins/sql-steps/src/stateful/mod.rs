@@ -156,10 +156,6 @@ impl StatefulStep {
             context.state.put(entries::CLOSED, number_bytes(time));
         }
         context.wake_for_next_entry()?;
-        // Such a call follows the restoration of the state, after which the broker knows none of the earlier requests.
-        if closed.is_none() && context.rows == 0 {
-            context.wake_for_last_entry()?;
-        }
         Ok(context.written)
     }
 }

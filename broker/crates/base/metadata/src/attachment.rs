@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 /// A plugin in the plugin store. The content of a version never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -311,7 +312,7 @@ pub struct TimeOptions {
     /// Whether it is a step of a query that holds its entries above a floor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_floor: bool,
-    /// The time without records after which the windows of a partition are closed.
+    /// The time without records after which the windows of a partition are closed, if it is not the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,
     /// The time without records after which an upstream partition no longer holds the stream time, if it is not the default.
@@ -322,6 +323,19 @@ pub struct TimeOptions {
 impl TimeOptions {
     /// The default of `upstream-idle`.
     pub const UPSTREAM_IDLE_MS: u64 = 2000;
+    /// The default of `idle-timeout` for an aggregate with windows.
+    pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+    /// The value of `idle-timeout = "never"`.
+    pub const NEVER_MS: u64 = u64::MAX;
+
+    /// Returns the `idle-timeout` of an aggregate, unless it has none.
+    pub const fn idle_timeout(&self, has_windows: bool) -> Option<Duration> {
+        match self.idle_timeout_ms {
+            None if has_windows => Some(Self::IDLE_TIMEOUT),
+            None | Some(Self::NEVER_MS) => None,
+            Some(timeout) => Some(Duration::from_millis(timeout)),
+        }
+    }
 
     /// Returns true if no option is set.
     pub fn is_default(&self) -> bool {

@@ -141,7 +141,7 @@ pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use lineage::{DEAD_LETTER_TOPIC, Relation, topic_of_file};
 pub use links::{LinkError, Precondition};
 pub use losses::{FURTHER_LOSSES, Loss, MOST_LOSSES};
-pub use migration::kind_of_trace;
+pub use migration::{QueryTime, kind_of_trace};
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use mirror::MirrorSource;
 pub use names::{
@@ -152,8 +152,8 @@ pub use names::{
 pub use native::{ICEBERG, IN_TOPIC_FILE, MIRROR};
 pub use node_configs::SHARED_CONFIGS;
 pub use query::{
-    QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, QueryTime,
-    StepInput, is_query_table, is_time_log, may_write_results, query_of_internal, query_of_step,
+    QUERY_STAGE, Query, QueryBuild, QueryChange, QueryInput, QueryMark, QueryOutput, QueryStep, QueryTask, StepInput,
+    is_query_table, may_write_results, query_of_internal, query_of_step,
 };
 pub use queues::{DEFAULT_DEAD_LETTER_PREFIX, HOLD_RETENTION, QueueChange, default_dead_letter_topic};
 pub use recover::RecoveryCost;

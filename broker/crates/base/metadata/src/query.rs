@@ -12,15 +12,12 @@
 //! Invariants:
 //! - The internal topics, the states and the offsets of a *build* have its number in their names. So a task of an earlier
 //!   build that still runs on some node cannot reach them.
-//! - The command that ends a build deletes its internal topics, its changelogs and its inboxes. Its time logs stay if the
-//!   next build has the same [`QueryTime`].
+//! - The command that ends a build deletes its internal topics, its changelogs and its inboxes.
 
 mod change;
 mod derive;
-mod time;
 
-pub use time::{QueryTime, is_time_log};
-
+use crate::migration::QueryTime;
 use crate::security::Owner;
 use crate::{Attachment, Follow, FollowAction, Image, REPARTITION_PREFIX, StartAt, Topic, topic_of_file};
 use millrace_model::{IntoOrdered as _, PartitionId};
@@ -54,8 +51,7 @@ pub struct Query {
     pub owner: Option<Owner>,
     /// Its tasks. Each comes after all that write to it or to its tables.
     pub tasks: Vec<QueryTask>,
-    /// It is there if the results depend on the stream time, unless the query was stored without it, and not applied
-    /// since.
+    /// Only the migration reads this, and removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<QueryTime>,
 }
@@ -157,9 +153,6 @@ pub struct QueryBuild {
     /// The groups of the steps that have written those rows, each with the number of its partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_writers: Vec<(String, usize)>,
-    /// The topic of an equal query whose time logs it follows, because it is the first build and has none of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub twin: Option<String>,
 }
 
 /// What the attachment that is derived from a step knows about its query.

@@ -67,6 +67,7 @@ impl LocalTopicQuery {
             functions,
             caller: None,
             follows: true,
+            clock: None,
             halts: false,
             state_bytes: state.map_or(STATE, |it| it.value),
         };

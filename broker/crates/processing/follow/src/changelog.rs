@@ -17,7 +17,7 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, RecordView};
 use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
 use millrace_plugins::{
-    ChangePage, ChangeView, Floor, KeyChange, KeyedStore, RoutePartition, StoredValue, held_expiry, held_time,
+    ChangePage, ChangeView, Floor, Horizon, KeyChange, KeyedStore, RoutePartition, StoredValue, held_expiry, held_time,
     plain_expiry,
 };
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
@@ -209,7 +209,7 @@ impl Changelog {
         match (offset, checkpoint.filter(|found| found.bytes.is_none_or(|bytes| bytes == state.bytes()))) {
             (None, _) => state.clear(),
             (Some(offset), Some(found)) if found.position == offset.get() => {
-                state.restore_time(found.time, found.floor)
+                state.restore_time(Horizon::at(io.clock.now()).corrected(found.time), found.floor)
             }
             (Some(offset), _) => return Err(FollowError::StateLost { changelog: name.clone(), offset }),
         }

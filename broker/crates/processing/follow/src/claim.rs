@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use millrace_client::{GroupOffset, PendingOffsets, Producer};
 use millrace_metadata::Command;
 use millrace_model::{IntoOrdered as _, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
+use millrace_plugins::Horizon;
 use millrace_topic_io::TopicIo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -150,7 +151,7 @@ impl OffsetKeys {
                 && of_main.is_some_and(|it| main_of(it).is_none())
                 && shared_ids.is_empty(),
             histories: saved.iter().map(history).collect(),
-            progress: Progress::parse(metadata),
+            progress: Progress::parse(metadata).corrected(Horizon::at(io.clock.now())),
             cursor: Cursor::parse(metadata),
             floor: of_main.and_then(|saved| floor::committed_floor(&saved.metadata)),
             ahead_of_cleaner: metadata

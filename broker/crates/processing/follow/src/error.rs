@@ -74,8 +74,6 @@ pub enum FollowError {
          the loss, `millrace plugin reset` then rebuilds the state"
     )]
     ChangelogLost { changelog: String, source: Box<TopicError> },
-    #[error("the stream time cannot be stored in {log}: {reason}")]
-    TimeRefused { log: String, reason: Message },
     #[error("the state cannot be stored: {0}")]
     StateRefused(Message),
     #[error(transparent)]

@@ -7,9 +7,9 @@ mod concerned;
 
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::Image;
-use millrace_model::{Clock, TopicId, lock, millis};
+use millrace_model::{Clock, Timestamp, TopicId, lock, millis};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,6 +19,9 @@ use tokio::time::{Instant, sleep};
 const CLOCK_CHECK: Duration = Duration::from_millis(200);
 /// The milliseconds that a clock may gain on the timers before that counts as a step.
 const CLOCK_STEP_MS: i64 = 100;
+
+/// The node has stood still if it has missed the comparisons for this long.
+const STALL: Duration = Duration::from_secs(2);
 
 /// What a task can wait for, besides the records of its partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +43,16 @@ pub(crate) struct Events {
     announced: Mutex<Arc<Image>>,
     channels: Mutex<Channels>,
     clock_watch: Mutex<Weak<JoinSet<()>>>,
+    pulse: Mutex<Pulse>,
+    /// When the first task has continued after the start of the node, by the monotonic clock.
+    restarted: OnceLock<Timestamp>,
+}
+
+/// Shows whether the node has stood still, as it does in a suspended virtual machine.
+struct Pulse {
+    last_beat: Instant,
+    /// The end of the last stall, by the monotonic clock.
+    last_stall: Option<Timestamp>,
 }
 
 /// The events for which somebody has subscribed. A channel stays open while it has a receiver.
@@ -63,7 +76,14 @@ impl Channels {
 impl Events {
     pub fn new(cluster: ClusterHandle) -> Arc<Self> {
         let announced = Mutex::new(cluster.image());
-        Arc::new(Self { cluster, announced, channels: Mutex::default(), clock_watch: Mutex::default() })
+        Arc::new(Self {
+            cluster,
+            announced,
+            channels: Mutex::default(),
+            clock_watch: Mutex::default(),
+            pulse: Mutex::new(Pulse { last_beat: Instant::now(), last_stall: None }),
+            restarted: OnceLock::new(),
+        })
     }
 
     /// Sends the events of each change of the metadata, until it is dropped.
@@ -106,12 +126,14 @@ impl Events {
         if let Some(running) = known.upgrade() {
             return running;
         }
+        lock(&self.pulse).last_beat = Instant::now();
         let events = Arc::clone(self);
         let mut steps = ClockSteps::new(Arc::clone(clock));
         let mut running = JoinSet::new();
         running.spawn(async move {
             loop {
                 sleep(CLOCK_CHECK).await;
+                events.last_stall(&*steps.clock);
                 if steps.has_stepped() {
                     lock(&events.channels).senders.values().for_each(|sender| sender.send_replace(()));
                 }
@@ -120,6 +142,23 @@ impl Events {
         let running = Arc::new(running);
         *known = Arc::downgrade(&running);
         running
+    }
+
+    /// Returns when the node has last gone on after it stood still. It notices that only while it [watches its clock](Self::watch_clock).
+    pub fn last_stall(&self, clock: &dyn Clock) -> Option<Timestamp> {
+        let is_watching = lock(&self.clock_watch).strong_count() > 0;
+        let mut pulse = lock(&self.pulse);
+        if is_watching && pulse.last_beat.elapsed() >= STALL {
+            pulse.last_stall = Some(clock.monotonic());
+        }
+        pulse.last_beat = Instant::now();
+        pulse.last_stall
+    }
+
+    /// Returns when the node has come back, if it has started after the command with this index.
+    pub fn restart_after(&self, index: u64, clock: &dyn Clock) -> Option<Timestamp> {
+        let registered = self.cluster.image().broker(self.cluster.node_id())?.epoch;
+        (index < registered).then(|| *self.restarted.get_or_init(|| clock.monotonic()))
     }
 }
 

@@ -63,10 +63,6 @@
 //! on the time that it has reached, with or without results, and its plan allows for rows that are behind that
 //! (`follow/stamp.rs`). The leaders of an updating result delete its old rows before a new build writes (`follow/query.rs`).
 //!
-//! Only the tasks on the sources advance that time during a pause, when a later task asks for it
-//! (`follow/timekeeper/pauses.rs`). They record each advance that leaves a record behind, and a rebuild repeats it
-//! (`follow/timekeeper/replay.rs`).
-//!
 //! # Stream time
 //!
 //! With its offset, each task commits the times that it has read and written (`follow/progress.rs`). If other plugins
@@ -74,6 +70,9 @@
 //! (`follow/upstream.rs`). The slowest one that is not idle gives a time, which holds from the present end of the
 //! aggregate's log on. For a backlog, the task reads ahead (`follow/watermark.rs`). The guest is called without records
 //! at each time for which it has asked (`plugin-host/event_time.rs`).
+//!
+//! A time in the future raises none of these times (`plugin-host/horizon.rs`). Without records, windows close by the clock
+//! (`follow/timekeeper/idle.rs`), but not just after an outage (`follow/outage.rs`).
 //!
 //! Unlike in Flink, watermarks are not records in the log. Such a record would go from every upstream partition to
 //! every downstream one, and the consumers of an ordinary output would see it. Offsets are committed with the outputs
@@ -98,6 +97,7 @@ mod late;
 mod lineage;
 mod merge;
 mod moved_keys;
+mod outage;
 mod portion;
 mod progress;
 mod query;
@@ -111,7 +111,6 @@ mod state_file;
 mod table_writers;
 mod task;
 mod task_starts;
-mod time_log;
 mod timekeeper;
 mod tombstones;
 mod upstream;

@@ -6,7 +6,7 @@ use crate::task::Task;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{GroupOffset, PendingOffsets};
 use millrace_metadata::{
-    CONSUMER_OFFSETS, Follow, Image, QueryBuild, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
+    CONSUMER_OFFSETS, Follow, Image, REPARTITION_PREFIX, Stage, Topic, is_merged, query_of_internal,
 };
 use millrace_model::{TopicId, TopicPartition, coordinator_partition, lock};
 use millrace_topic_io::TopicIo;
@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 /// The default of `upstream-idle`.
 const UPSTREAM_IDLE: Duration = Duration::from_millis(millrace_metadata::TimeOptions::UPSTREAM_IDLE_MS);
@@ -29,13 +28,17 @@ pub(crate) struct Feeder {
     since: u64,
     /// Whether other plugins write to its topic.
     is_fed: bool,
+    /// The `idle-timeout` of the aggregate in its chain, if that has windows.
+    pub idle_timeout: Option<Duration>,
 }
 
 impl Feeder {
     fn new(image: &Image, (source, follow): (&Topic, &Follow)) -> Self {
         let since = since(image, source, follow);
         let is_fed = writers(image, source).next().is_some();
-        Self { topic: source.id, follow: follow.clone(), since, is_fed }
+        let mut steps = source.chain_of(&follow.name).into_iter().filter_map(|step| step.follow.as_ref());
+        let idle_timeout = steps.find(|step| step.state_bytes.is_some()).and_then(|step| step.time.idle_timeout(true));
+        Self { topic: source.id, follow: follow.clone(), since, is_fed, idle_timeout }
     }
 
     /// Returns the attachments whose records reach a topic, directly or through other topics.
@@ -76,42 +79,6 @@ impl Feeder {
     }
 }
 
-/// What the task on a source of a query needs to advance the time during a pause.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SourceRole {
-    /// The name of its time log.
-    pub log: String,
-    /// The one that it follows instead, in the first build of a query.
-    pub log_of_twin: Option<String>,
-    /// How far records may be out of order.
-    pub grace: i64,
-    /// The later steps of its query that can ask for a time.
-    pub askers: Vec<Feeder>,
-    /// The shortest pause after which one of them does.
-    pub least_pause: Duration,
-}
-
-impl SourceRole {
-    fn of(image: &Image, topic: &Topic, follow: &Follow) -> Option<Self> {
-        let mark = follow.query.as_deref()?;
-        let build = build_of(image, follow)?;
-        let task = build.query.task_of(&mark.step)?;
-        let is_of_query = |(_, it): &(&Topic, &Follow)| it.query.as_ref().is_some_and(|it| it.topic == mark.topic);
-        let askers = Vec::from_iter(aggregates_after(image, topic, follow).into_iter().filter(is_of_query));
-        if askers.is_empty() && follow.state_bytes.is_none() {
-            return None;
-        }
-        let timeouts = askers.iter().filter_map(|(_, it)| it.time.idle_timeout_ms).map(Duration::from_millis);
-        Some(Self {
-            log: build.time_log(&mark.topic, task)?,
-            log_of_twin: image.time_log_of_twin(build, task),
-            grace: i64::try_from(build.query.time.as_ref()?.grace_ms).unwrap_or(i64::MAX),
-            least_pause: askers.iter().map(|(_, it)| upstream_idle(it)).chain(timeouts).min().unwrap_or_default(),
-            askers: askers.into_iter().map(|asker| Feeder::new(image, asker)).collect(),
-        })
-    }
-}
-
 /// The place of an attachment in one image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lineage {
@@ -127,10 +94,6 @@ pub(crate) struct Lineage {
     pub feeds_aggregate: bool,
     /// The time without records after which an upstream partition is idle. A plugin without state takes it from the aggregates after it.
     pub upstream_idle: Duration,
-    /// Whether it belongs to a query in which only the tasks on the sources advance the time during a pause.
-    pub has_time_logs: bool,
-    /// It is there for such a task.
-    pub source: Option<SourceRole>,
 }
 
 impl Lineage {
@@ -147,8 +110,6 @@ impl Lineage {
             may_change_times: topic.attachments.iter().any(|it| it.stage == Stage::Produce),
             feeds_aggregate: longest.is_some(),
             upstream_idle: longest.filter(|_| follow.state_bytes.is_none()).unwrap_or_else(|| upstream_idle(follow)),
-            has_time_logs: build_of(image, follow).is_some_and(|build| build.query.time.is_some()),
-            source: SourceRole::of(image, topic, follow),
         }
     }
 }
@@ -163,7 +124,6 @@ pub(crate) struct CurrentLineage {
     known: Mutex<(watch::Receiver<()>, Arc<Lineage>)>,
     /// The events for the commits of the steps whose progress other chains read.
     commits: Vec<Event>,
-    _clock_watch: Option<Arc<JoinSet<()>>>,
 }
 
 impl CurrentLineage {
@@ -176,9 +136,8 @@ impl CurrentLineage {
         changes.mark_changed();
         let mut commits = vec![Event::Commit(topic, follow.name.clone()), Event::Commit(topic, last.clone())];
         commits.dedup();
-        let clock_watch = follow.time.idle_timeout_ms.map(|_| events.watch_clock(&task.io.clock));
         let known = Mutex::new((changes, Arc::default()));
-        Self { events, topic, follow, known, commits, _clock_watch: clock_watch }
+        Self { events, topic, follow, known, commits }
     }
 
     /// Returns the lineage in the present metadata.
@@ -207,12 +166,6 @@ impl CurrentLineage {
 
 fn upstream_idle(follow: &Follow) -> Duration {
     follow.time.upstream_idle_ms.map_or(UPSTREAM_IDLE, Duration::from_millis)
-}
-
-/// Returns the build of the query of which an attachment is a step, unless that has ended.
-fn build_of<'a>(image: &'a Image, follow: &Follow) -> Option<&'a QueryBuild> {
-    let mark = follow.query.as_deref()?;
-    image.topic(&mark.topic)?.build.as_ref().filter(|build| build.number == mark.build)
 }
 
 /// Returns the attachments that have a topic among their outputs.

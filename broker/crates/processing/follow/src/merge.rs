@@ -25,7 +25,7 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::{NewRecord, Records};
 use millrace_model::{Batch, Offset, Timestamp};
-use millrace_plugins::{RecordOrigin, RecordOrigins};
+use millrace_plugins::{Horizon, RecordOrigin, RecordOrigins};
 use millrace_topic_io::chunk::Chunk;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -192,8 +192,9 @@ pub(crate) struct Merge {
     most_runs: usize,
     /// The end of the last offsets that were taken to be read again. The index may still lack records before it.
     missing_end: Offset,
-    /// The largest time in a scanned stamp.
+    /// The largest time in a scanned stamp, up to the horizon.
     pub latest: i64,
+    horizon: Horizon,
     /// The codec of the last scanned batch.
     pub codec: Compression,
 }
@@ -209,8 +210,23 @@ impl Merge {
             most_runs: MAX_RUNS,
             missing_end: Offset::ZERO,
             latest: 0,
+            horizon: Horizon::default(),
             codec: Compression::None,
         }
+    }
+
+    /// Takes the present horizon. A turn that it rules out is forgotten as soon as no record waits, because all further
+    /// records would have missed theirs.
+    pub fn set_horizon(&mut self, horizon: Horizon) {
+        self.horizon = horizon;
+        if self.next_time().is_none() {
+            self.cursor.taken.take_if(|turn| horizon.rules_out(turn.time));
+        }
+    }
+
+    /// Returns true if the horizon rules out the stamps of all records that wait. Their turns would never come.
+    pub fn has_only_future_turns(&self) -> bool {
+        self.next_time().is_some_and(|time| self.horizon.rules_out(time))
     }
 
     /// Returns the cursor that includes exactly the processed records.
@@ -268,7 +284,7 @@ impl Merge {
             let stamp = Stamp::of(&record).ok_or(FollowError::NoStamp(offset))?;
             let Stamp { time, partition, topic, .. } = stamp;
             let parts = NewRecord::of(header, &record);
-            self.latest = self.latest.max(time);
+            self.latest = self.latest.max(self.horizon.believed(time));
             let is_after =
                 |it: &Turn| (time, topic, partition, offset) > (it.time, &*it.topic, it.partition, it.offset);
             if !self.cursor.taken.as_ref().is_none_or(is_after) {
@@ -384,6 +400,23 @@ mod tests {
         let alone = Some(Offset::new(6));
         assert_eq!([0; 3].map(|_| offsets(merge.take(i64::MAX, 99, alone).unwrap())), [[4], [6], [2]]);
         assert_eq!(merge.offset(), Offset::new(7));
+    }
+
+    #[test]
+    fn the_order_returns_after_stamps_in_the_future() {
+        let log = Log(vec![("a", 5), ("a", 900_000), ("b", 9), ("a", 7)]);
+        let horizon = Horizon::at(Timestamp::new(1000));
+        let mut merge = Merge::new(Cursor::default());
+        merge.set_horizon(horizon);
+        assert!(merge.scan(&log.read(range(0, 2), 1)).unwrap().is_none());
+        assert_eq!((merge.latest, merge.has_only_future_turns()), (5, false));
+        assert_eq!(offsets(merge.take(6, 99, None).unwrap()), [0]);
+        assert!(merge.has_only_future_turns());
+        assert_eq!(offsets(merge.take(i64::MAX, 99, None).unwrap()), [1]);
+
+        merge.set_horizon(horizon);
+        assert!(merge.scan(&log.read(range(2, 4), 1)).unwrap().is_none());
+        assert_eq!(offsets(merge.take(10, 99, None).unwrap()), [3, 2]);
     }
 
     #[test]

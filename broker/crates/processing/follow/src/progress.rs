@@ -10,6 +10,7 @@
 use crate::FollowError;
 use millrace_model::Batch;
 use millrace_model::record::Records;
+use millrace_plugins::Horizon;
 use std::fmt;
 
 /// Times are milliseconds since 1970, and 0 stands for none.
@@ -36,14 +37,11 @@ pub(crate) struct Progress {
     /// Whether a result with a stamp has had another timestamp than its record. Unlike `sets_times`, this changes at a
     /// certain result, however the records are batched.
     pub has_new_timestamps: bool,
-    /// The time to which the task on a source of a query has advanced during a [pause](crate::timekeeper::pauses).
-    pub advanced: i64,
-    /// The time of the last pause in its [time log](crate::time_log).
-    pub logged: i64,
-    /// Whether it follows a time log, because it has not caught up yet.
-    pub replays: bool,
-    /// The time to which a later task of a query asks its sources to advance. It is at least its stream time.
-    pub asks: i64,
+    /// A number that changes whenever it, or a task before it, has had records that count. With 0, every record does.
+    pub activity: i64,
+    /// The time of the earliest result that it, or a task before it, owes although it does not wait. Later tasks must not
+    /// pass that time.
+    pub owes: i64,
 }
 
 impl Progress {
@@ -57,10 +55,8 @@ impl Progress {
                 ("written", time) => progress.written = time.parse().unwrap_or(0),
                 ("time", time) => progress.time = time.parse().unwrap_or(0),
                 ("stamp", time) => progress.stamp = time.parse().unwrap_or(0),
-                ("advanced", time) => progress.advanced = time.parse().unwrap_or(0),
-                ("logged", time) => progress.logged = time.parse().unwrap_or(0),
-                ("asks", time) => progress.asks = time.parse().unwrap_or(0),
-                ("replays", _) => progress.replays = true,
+                ("activity", number) => progress.activity = number.parse().unwrap_or(0),
+                ("owes", time) => progress.owes = time.parse().unwrap_or(0),
                 ("sets-times", _) => progress.sets_times = true,
                 ("new-timestamps", _) => progress.has_new_timestamps = true,
                 ("waits", _) => progress.waits = true,
@@ -72,6 +68,17 @@ impl Progress {
         progress
     }
 
+    /// Returns the same without times that the horizon rules out, as they are stored after the clock was set back.
+    pub const fn corrected(self, horizon: Horizon) -> Self {
+        Self {
+            read: horizon.corrected(self.read),
+            written: horizon.corrected(self.written),
+            time: horizon.corrected(self.time),
+            stamp: horizon.corrected(self.stamp),
+            ..self
+        }
+    }
+
     /// Notes that a plugin has handled the first `handled` records of a batch. `results` is `None` if it has returned them unchanged. In a chain,
     /// the records of one step count as read, and the results of another as written.
     pub fn note(
@@ -80,17 +87,16 @@ impl Progress {
         handled: Option<usize>,
         results: Option<&Batch>,
         (are_read, are_written): (bool, bool),
+        horizon: Horizon,
     ) -> Result<(), FollowError> {
-        let read = match handled {
-            None => records.header().max_timestamp.get(),
-            Some(handled) => timestamps(records)?.into_iter().take(handled).max().unwrap_or(0),
-        };
+        let read = latest(records, handled, horizon)?;
         self.read = self.read.max(if are_read { read } else { 0 });
-        let results = results.unwrap_or(records).header();
-        if results.records_count > 0 {
-            let written = results.max_timestamp.get();
+        let results = results.unwrap_or(records);
+        if results.header().records_count > 0 {
+            let written = latest(results, None, horizon)?;
             self.written = self.written.max(if are_written { written } else { 0 });
-            self.sets_times = self.sets_times || written != read && !timestamps(records)?.contains(&written);
+            let newest = results.header().max_timestamp.get();
+            self.sets_times = self.sets_times || newest != read && !timestamps(records)?.contains(&newest);
         }
         Ok(())
     }
@@ -119,6 +125,30 @@ pub fn committed_time(metadata: &str) -> Option<i64> {
     Some(Progress::parse(metadata).time).filter(|time| *time > 0)
 }
 
+/// Returns the largest timestamp up to the horizon among the first `count` records of a batch, or among all.
+fn latest(records: &Batch, count: Option<usize>, horizon: Horizon) -> Result<i64, FollowError> {
+    let newest = records.header().max_timestamp.get();
+    if count.is_none() && newest <= horizon.latest() {
+        return Ok(newest);
+    }
+    let times = timestamps(records)?.into_iter().take(count.unwrap_or(usize::MAX));
+    Ok(times.map(|time| horizon.believed(time)).max().unwrap_or(0))
+}
+
+/// Returns true if an uncompressed batch has a record with a time up to the horizon. With `needs_value`, one without a value does not count.
+pub(crate) fn has_timed_record(records: &Batch, horizon: Horizon, needs_value: bool) -> Result<bool, FollowError> {
+    let header = records.header();
+    let section = records.records_section();
+    for record in Records::new(&section, header.records_count) {
+        let record = record?;
+        let time = header.base_timestamp.plus_ms(record.timestamp_delta()).get();
+        if (0..=horizon.latest()).contains(&time) && (record.value().is_some() || !needs_value) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns the timestamps of the records in an uncompressed batch.
 pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
     let header = records.header();
@@ -130,12 +160,12 @@ pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
 impl fmt::Display for Progress {
     /// Writes each word after a space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { lineage, read, written, time, stamp, advanced, logged, asks, .. } = *self;
+        let Self { lineage, read, written, time, stamp, activity, owes, .. } = *self;
         if lineage == 0 {
             return Ok(());
         }
         write!(f, " lineage={lineage} read={read} written={written} time={time}")?;
-        let times = [("stamp", stamp), ("advanced", advanced), ("logged", logged), ("asks", asks)];
+        let times = [("stamp", stamp), ("activity", activity), ("owes", owes)];
         for (word, time) in times.into_iter().filter(|(_, time)| *time > 0) {
             write!(f, " {word}={time}")?;
         }
@@ -145,7 +175,6 @@ impl fmt::Display for Progress {
             (self.has_open_windows, " open-windows"),
             (self.stamps_windows, " stamps-windows"),
             (self.has_new_timestamps, " new-timestamps"),
-            (self.replays, " replays"),
         ];
         flags.into_iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, word)| f.write_str(word))
     }
@@ -178,13 +207,11 @@ pub(crate) mod tests {
             stamps_windows: true,
             stamp: 6,
             has_new_timestamps: true,
-            advanced: 5,
-            logged: 4,
-            replays: true,
-            asks: 3,
+            activity: 5,
+            owes: 4,
         };
-        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 advanced=5 logged=4 asks=3 \
-             sets-times waits open-windows stamps-windows new-timestamps replays";
+        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 stamp=6 activity=5 owes=4 \
+             sets-times waits open-windows stamps-windows new-timestamps";
         assert_eq!((format!("17 0:p@1:00{progress}").as_str(), Progress::parse(text)), (text, progress));
         assert_eq!(VersionHistory::parse(text), VersionHistory::parse("17 0:p@1:00"));
         assert_eq!(Progress::parse("17 0:p@1:00"), Progress::default());
@@ -214,11 +241,27 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_time_in_the_future_is_neither_read_nor_written_and_a_stored_one_returns_to_the_present() {
+        let horizon = Horizon::at(Timestamp::new(1000));
+        let mut progress = Progress::default();
+        progress.note(&batch(&[10, 61_001, 20]), None, None, (true, true), horizon).unwrap();
+        assert_eq!((progress.read, progress.written, progress.sets_times), (20, 20, false));
+        progress.note(&batch(&[30]), None, Some(&batch(&[900_000])), (true, true), horizon).unwrap();
+        assert_eq!((progress.read, progress.written, progress.sets_times), (30, 20, true));
+        assert!(!has_timed_record(&batch(&[-1, 61_001]), horizon, false).unwrap());
+
+        let stored =
+            Progress::parse("lineage=1 read=61500 written=900000 time=900000 stamp=900000 asks=900000 replays");
+        let Progress { read, written, time, stamp, .. } = stored.corrected(horizon);
+        assert_eq!([read, written, time, stamp], [61_500, 1000, 1000, 1000]);
+    }
+
+    #[test]
     fn deferred_records_do_not_count_and_a_new_timestamp_is_noticed() {
         let mut progress = Progress::default();
-        progress.note(&batch(&[10, 20, 30]), Some(2), Some(&batch(&[10])), (true, true)).unwrap();
+        progress.note(&batch(&[10, 20, 30]), Some(2), Some(&batch(&[10])), (true, true), Horizon::default()).unwrap();
         assert_eq!((progress.read, progress.written, progress.sets_times), (20, 10, false));
-        progress.note(&batch(&[30]), None, Some(&batch(&[15])), (true, true)).unwrap();
+        progress.note(&batch(&[30]), None, Some(&batch(&[15])), (true, true), Horizon::default()).unwrap();
         assert_eq!((progress.read, progress.written, progress.sets_times), (30, 15, true));
     }
 }

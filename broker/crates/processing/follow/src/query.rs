@@ -105,7 +105,7 @@ impl OldRows {
                 Producer::transactional(&self.io.client, &format!("{group}/{partition}")).await?;
             }
             // The offsets that name the shared ids may have been deleted already. A mere fence would not do, because the
-            // new build must see all that the former one has committed to its time logs.
+            // new build must see all rows that the former one has committed.
             let image = self.io.cluster.image();
             let nodes: Vec<_> = image.brokers().map(|broker| broker.registration.id).collect();
             for node in nodes {

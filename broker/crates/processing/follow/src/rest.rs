@@ -22,8 +22,6 @@ const LONGEST_REST: Duration = Duration::from_secs(30);
 /// The events on which the readings of one loop depend.
 pub(crate) struct Rest {
     current: Arc<CurrentLineage>,
-    /// Returns the attachments whose progress the loop reads.
-    watched: fn(&Lineage) -> &[Feeder],
     lineage: Arc<Lineage>,
     /// The changes of the lineage, and then the commits of each watched attachment.
     events: Vec<watch::Receiver<()>>,
@@ -36,10 +34,10 @@ pub(crate) struct Rest {
 }
 
 impl Rest {
-    pub fn new(current: Arc<CurrentLineage>, watched: fn(&Lineage) -> &[Feeder]) -> Self {
+    pub fn new(current: Arc<CurrentLineage>) -> Self {
         let events = vec![current.changes()];
         let lineage = Arc::default();
-        Self { current, watched, lineage, events, offset_logs: None, last_event: Instant::now(), is_settled: false }
+        Self { current, lineage, events, offset_logs: None, last_event: Instant::now(), is_settled: false }
     }
 
     /// Returns the lineage for a reading that begins now. Commits on other nodes count as events only `with_other_nodes`.
@@ -51,14 +49,14 @@ impl Rest {
         let lineage = self.current.get();
         if !Arc::ptr_eq(&lineage, &self.lineage) {
             self.events.truncate(1);
-            for feeder in (self.watched)(&lineage) {
+            for feeder in &lineage.feeders {
                 self.events
                     .push(self.current.events.subscribe(Event::Commit(feeder.topic, feeder.follow.name.clone())));
             }
             self.lineage = Arc::clone(&lineage);
             has_event = true;
         }
-        let offset_logs = if with_other_nodes { offset_logs_of(io, (self.watched)(&lineage)) } else { None };
+        let offset_logs = if with_other_nodes { offset_logs_of(io, &lineage.feeders) } else { None };
         has_event |= offset_logs != self.offset_logs;
         self.offset_logs = offset_logs;
         if has_event {

@@ -8,6 +8,8 @@
 //! and the records of one writer keep their order. It depends on nothing but the writer's records, unless several plugins write those in no
 //! particular order. The header is the last one of its record, so a producer's header of the same name has no effect.
 //!
+//! A timestamp beyond the [`Horizon`] does not count.
+//!
 //! In a query, `TOPIC` is the name of the writer's main step, because several of its tasks can read one topic.
 
 use crate::FollowError;
@@ -16,7 +18,7 @@ use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, OwnedRecord, RecordView, Records};
 use millrace_model::{Batch, Offset, PartitionId};
-use millrace_plugins::{ResultOrdering, RoutePartition};
+use millrace_plugins::{Horizon, ResultOrdering, RoutePartition};
 use millrace_topic_io::output::{Batches, Output, OutputBatch};
 use std::sync::Arc;
 
@@ -122,17 +124,19 @@ pub(crate) struct Stamper {
     pub clock: Option<QueryClock>,
     /// Its progress, including the results that have got their stamps.
     pub progress: Progress,
+    pub horizon: Horizon,
 }
 
 impl Stamper {
     /// Returns the time in the stamp of the next result. There is no cause if the plugin was called without a record.
     fn time(&mut self, timestamp: i64, cause: Option<&Cause>) -> i64 {
         let progress = &mut self.progress;
+        let believed = self.horizon.believed(timestamp);
         if let Some(clock) = self.clock {
             let time = match (clock, cause) {
-                (QueryClock::Column, _) if !self.is_mixed => timestamp.max(progress.advanced),
-                (QueryClock::Column, _) => timestamp.min(cause.map_or(0, |it| it.reached)).max(progress.advanced),
-                (QueryClock::Stream { now, .. }, None) => timestamp.min(now),
+                (QueryClock::Column, _) if !self.is_mixed => believed,
+                (QueryClock::Column, _) => believed.min(cause.map_or(0, |it| it.reached)),
+                (QueryClock::Stream { now, .. }, None) => believed.min(now),
                 (QueryClock::Stream { owes_earlier: true, .. }, Some(_)) => 0,
                 (QueryClock::Stream { .. }, Some(cause)) => cause.reached,
             };
@@ -140,6 +144,7 @@ impl Stamper {
             return progress.stamp;
         }
         let time = match (self.ordering, cause) {
+            (ResultOrdering { is_any_order: true, .. }, _) if believed < timestamp => return progress.time,
             // Such results come in no particular order, and the reader sorts them.
             (ResultOrdering { is_any_order: true, .. }, _) => return timestamp.max(0),
             (ResultOrdering { delay: Some(delay), .. }, Some(cause)) => cause.reached.saturating_sub(delay),
@@ -148,13 +153,13 @@ impl Stamper {
                 progress.has_new_timestamps |= timestamp != cause.timestamp;
                 match (progress.has_new_timestamps, self.is_mixed) {
                     (false, _) => cause.reached,
-                    (true, true) => timestamp.min(cause.reached),
-                    (true, false) => timestamp,
+                    (true, true) => believed.min(cause.reached),
+                    (true, false) => believed,
                 }
             }
             (_, None) => {
                 progress.has_new_timestamps = true;
-                timestamp
+                believed
             }
         };
         progress.stamp = progress.stamp.max(time);
@@ -204,7 +209,8 @@ mod tests {
 
     fn stamper_with(ordering: ResultOrdering) -> Stamper {
         let (topic, partition, progress) = ("in".into(), PartitionId::new(0), Progress::default());
-        Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, clock: None, progress }
+        let horizon = Horizon::at(Timestamp::new(1000));
+        Stamper { topic, partition, is_broadcast: false, is_mixed: false, ordering, clock: None, progress, horizon }
     }
 
     fn times(ordering: ResultOrdering, results: &[(i64, i64, i64)]) -> Vec<i64> {
@@ -225,6 +231,15 @@ mod tests {
     }
 
     #[test]
+    fn a_result_from_the_future_takes_its_turn_with_its_neighbours() {
+        let results = [(10, 500, 500), (900_000, 501, 501), (12, 502, 502)];
+        assert_eq!(times(ResultOrdering::default(), &results), [10, 10, 12]);
+        assert_eq!(times(ResultOrdering { is_any_order: true, delay: None }, &results), [10, 0, 12]);
+        let mut of_query = Stamper { clock: Some(QueryClock::Column), ..stamper_with(ResultOrdering::default()) };
+        assert_eq!(results.map(|(time, ..)| of_query.time(time, None)), [10, 10, 12]);
+    }
+
+    #[test]
     fn the_times_do_not_depend_on_the_batches_if_a_step_changes_only_some_timestamps() {
         // Each record has its timestamp, that of its result, and the time of its partition.
         let records = [(10, Some(10), 10), (30, None, 30), (8, Some(8), 30), (40, Some(45), 40), (41, Some(41), 41)];
@@ -234,7 +249,7 @@ mod tests {
                 let read = batch(&Vec::from_iter(part.iter().map(|it| it.0)));
                 let results = Vec::from_iter(part.iter().filter_map(|it| it.1));
                 if !results.is_empty() {
-                    stamper.progress.note(&read, None, Some(&batch(&results)), (true, true)).unwrap();
+                    stamper.progress.note(&read, None, Some(&batch(&results)), (true, true), stamper.horizon).unwrap();
                 }
                 for &(timestamp, result, reached) in part {
                     let cause = Cause { offset: Offset::ZERO, timestamp, reached };

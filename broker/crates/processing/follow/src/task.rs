@@ -188,11 +188,17 @@ impl Task {
         for metrics in self.chain.metrics() {
             metrics.settle(self.at.partition, claim.found);
         }
+        // The time of a failure is no pause. But a plugin that has halted must soon get the same call again.
+        if !timekeeper.has_halted {
+            timekeeper.end_pause();
+        }
+        let has_new_leadership = claim.found.is_some_and(|(_, epoch)| epoch != self.keys.main.epoch);
         let (mut offset, changelog) = match claim.found {
             Some(found) => self.resume(&partition, &mut claim, found, started, attempt).await?,
             None => self.begin(&partition, &mut claim, attempt).await?,
         };
         started();
+        timekeeper.note_outages(self, has_new_leadership);
         self.note_committed(offset, &claim);
         if self.control.paused {
             // The task before this one is fenced, so nothing is committed any more.
@@ -213,7 +219,6 @@ impl Task {
         if self.is_merged() {
             timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
-        timekeeper.begin_time_log(self, offset, claim.progress).await?;
         absence.begin(attempt.restoring);
         let mut is_behind = true;
         let mut inbox = InboxWatch::default();
@@ -427,9 +432,8 @@ impl Task {
             if offset > start && !matches!(timeout_at(began + time, partition.download(offset)).await, Ok(Ok(()))) {
                 break;
             }
-            let next_entry = work.timekeeper.follow_time_log(self, offset.max(partition.log_start())).await?;
             let Chunk { records, offsets, codec, mut next, unreadable, .. } =
-                self.read_in_time(partition, offset..next_entry.unwrap_or(end).min(end), work).await?;
+                self.read_in_time(partition, offset..end, work).await?;
             work.codec = codec;
             if next == offset {
                 let Some((error, after)) = unreadable else { break };
@@ -444,7 +448,7 @@ impl Task {
             if let Some(records) = records {
                 let topic = topic_of_file(&self.keys.main.topic);
                 let called = Instant::now();
-                let stream_time = work.timekeeper.begin_records(offsets.first().copied().unwrap_or(offset));
+                let stream_time = work.timekeeper.time_of_records(offsets.first().copied().unwrap_or(offset));
                 let passage = Passage::stored(records, offsets, (topic, self.at.partition.get()), stream_time);
                 let passage = self.with_causes(passage, work)?;
                 let processed = match self.call(0, &passage, work).await {
@@ -457,7 +461,6 @@ impl Task {
                 self.chain.moved_keys.note(self, &passage.records, handled)?;
                 self.pass_on((0, passage, processed), work).await?;
                 self.chain.measure(handled, called.elapsed());
-                work.timekeeper.end_records(self, &mut work.claim.writer, (partition.log_start(), next)).await?;
             }
             if let Some(changelog) = changelog {
                 self.close_windows(next, work).await?;
@@ -479,6 +482,7 @@ impl Task {
         changelog: Option<&Changelog>,
         timekeeper: &'a mut Timekeeper,
     ) -> Result<Work<'a>, FollowError> {
+        timekeeper.move_horizon(changelog.map(|changelog| &changelog.state));
         let mut all = Vec::new();
         for step in &self.chain.steps {
             let state = changelog.filter(|_| step.has_state()).map(|changelog| changelog.state.clone());

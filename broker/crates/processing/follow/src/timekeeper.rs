@@ -4,41 +4,36 @@
 //! Invariants:
 //! - The committed time of a task is not later than that of any record that it still writes, unless that is out of order in its source.
 //! - The stream time never passes an upstream partition that has unread records, is paused or has no leader.
-//! - A task that owes the results of open windows is never idle, because those results have the times of their windows.
+//! - No later task passes the time of a result that this one owes. It is not idle while it has open windows, unless they
+//!   wait only for the clock. It then commits the time of their first result.
 //! - The results of closed windows are committed with the state from which they are removed.
 
-pub(crate) mod pauses;
+mod idle;
 mod query;
-mod replay;
-mod requests;
 
 use crate::FollowError;
 use crate::chain::Step;
 use crate::lineage::{CurrentLineage, Lineage};
 use crate::merge::Merge;
-use crate::progress::{Progress, timestamps};
+use crate::outage::Reconnection;
+use crate::progress::{Progress, has_timed_record, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
 use crate::watermark::{Releases, Watermark};
+use idle::Idleness;
 use millrace_metadata::Property;
-use millrace_model::{Batch, Clock, Message, Offset, Timestamp, duration_of, lock, message};
+use millrace_model::{Batch, Clock, Message, Offset, lock, message};
 use millrace_partition::{PartitionHandle, Waiter};
-use millrace_plugins::{KeyedStore, Processed, ResultOrdering, window_lifetime};
+use millrace_plugins::{Horizon, KeyedStore, Processed, ResultOrdering, window_lifetime};
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::chunk;
-use pauses::Pauses;
 use query::QueryRole;
-use replay::Logging;
-use requests::Requests;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// How long an aggregate waits for its first survey. Without one, its state only grows.
 const FIRST_SURVEY: Duration = Duration::from_secs(1);
-/// The shortest and the longest time after which a task with open windows checks its `idle-timeout`.
-const IDLE_CHECK: Duration = Duration::from_millis(200);
-const LONGEST_IDLE_CHECK: Duration = Duration::from_hours(1);
 /// How long a failure in a call without records is listed. The task repeats the call sooner.
 const FAILURE_LISTED: Duration = Duration::from_secs(30);
 
@@ -47,7 +42,6 @@ const FAILURE_LISTED: Duration = Duration::from_secs(30);
 pub(crate) struct SharedTime {
     lineage: OnceLock<Arc<CurrentLineage>>,
     watcher: Mutex<Weak<Watcher>>,
-    requests: Mutex<Weak<Requests>>,
 }
 
 impl SharedTime {
@@ -55,18 +49,11 @@ impl SharedTime {
         self.lineage.get_or_init(|| Arc::new(CurrentLineage::new(task)))
     }
 
-    fn watcher(&self, task: &Task, lists_holders: bool) -> Arc<Watcher> {
+    fn watcher(&self, task: &Task, lists_holders: bool, reconnection: Reconnection) -> Arc<Watcher> {
         let mut known = lock(&self.watcher);
-        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(Watcher::start(task, lists_holders)));
+        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(Watcher::start(task, lists_holders, reconnection)));
         *known = Arc::downgrade(&watcher);
         watcher
-    }
-
-    fn requests(&self, task: &Task) -> Arc<Requests> {
-        let mut known = lock(&self.requests);
-        let requests = known.upgrade().unwrap_or_else(|| Arc::new(Requests::watch(task)));
-        *known = Arc::downgrade(&requests);
-        requests
     }
 }
 
@@ -93,19 +80,18 @@ pub(crate) struct Timekeeper {
     stamps_windows: bool,
     /// The smallest timestamp of the last records, if the steps before an aggregate have dropped them all.
     dropped: i64,
-    /// When it last had records, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
-    last_read: Timestamp,
+    /// Its [`Progress::activity`].
+    activity: i64,
+    idleness: Idleness,
     clock: Arc<dyn Clock>,
-    /// The time up to which `idle-timeout` closes windows.
-    timed_out: i64,
+    /// The horizon of the open transaction.
+    pub horizon: Horizon,
     halted: Slot,
     /// Whether the plugin has failed in a call without records, since the task has last begun.
     pub has_failed: bool,
     /// Whether a plugin has stopped the last attempt of the task.
     pub has_halted: bool,
     query: Option<QueryRole>,
-    pauses: Pauses,
-    logging: Logging,
 }
 
 impl Timekeeper {
@@ -114,6 +100,7 @@ impl Timekeeper {
         let slot = |code| task.io.cluster.problems().slot(code, task.subject());
         Self {
             window_lifetime: follow.state_bytes.and_then(|_| window_lifetime(attachment.traits().windows.as_ref()?)),
+            idleness: Idleness::new(task.io.clock.monotonic(), attachment.traits().windows.is_some()),
             query: QueryRole::of(&task.chain),
             stamps_windows: attachment.has(Property::StampsWindows),
             ..Self::without_windows(Arc::clone(&task.io.clock), slot)
@@ -134,15 +121,14 @@ impl Timekeeper {
             window_lifetime: None,
             stamps_windows: false,
             dropped: 0,
-            last_read: clock.monotonic(),
+            activity: 0,
+            idleness: Idleness::new(clock.monotonic(), false),
+            horizon: Horizon::at(clock.now()),
             clock,
-            timed_out: 0,
             halted: slot(Code::PluginHalted),
             has_failed: false,
             has_halted: false,
             query: None,
-            pauses: Pauses::default(),
-            logging: Logging::default(),
         }
     }
 
@@ -159,13 +145,14 @@ impl Timekeeper {
         let mut changes = task.chain.time.lineage(task).changes();
         let _waiting = partition.wait(&waiter);
         loop {
+            self.move_horizon(state);
+            self.find_timeout(task, state);
             self.follow_lineage(task, committed, state);
             self.read_upstream(task, partition, offset, committed).await?;
             self.ask_for_surveys(state);
-            self.timed_out = self.time_out(task, partition, offset).unwrap_or(0);
-            let has_advanced = self.pass_pause(task, (offset, partition.log_end()), state);
+            self.note_upstream_activity();
+            self.check_timeout(task, partition, offset);
             let stable = partition.last_stable_offset();
-            self.logging.replay.take_if(|_| offset >= stable);
             let postponed = self.postponed(state);
             // The time of a plugin that only clients write to changes only with its records.
             let is_news = self.lineage.feeds_aggregate
@@ -176,27 +163,36 @@ impl Timekeeper {
                 Some(merge) => self.has_released_records() || stable > merge.cursor().scanned,
                 None => stable > offset && postponed.is_none(),
             };
-            if has_records || is_news || is_due || has_advanced {
+            if has_records || is_news || is_due {
                 return Ok(());
             }
-            self.note_if_overdue(task, state);
-            let check = self.next_check(task, offset, state).map(|pause| Instant::now() + pause);
+            self.note_if_overdue(state);
+            let check = self.next_check(state).map(|pause| Instant::now() + pause);
             let timer = postponed.into_iter().chain(check).min();
             let surveyed = async { self.watcher.as_mut()?.1.changed().await.ok() };
             tokio::select! {
                 biased;
                 () = waiter.woken() => {}
                 Some(()) = surveyed => {}
-                Some(()) = self.pauses.next_request() => {}
                 Ok(()) = changes.changed() => {}
                 () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() => {}
             }
         }
     }
 
+    /// Brings the horizon up to date, also that of the state and of the merge.
+    pub fn move_horizon(&mut self, state: Option<&KeyedStore>) {
+        self.horizon = Horizon::at(self.clock.now());
+        if let Some(state) = state {
+            state.set_horizon(self.horizon);
+        }
+        if let Some(merge) = &mut self.merge {
+            merge.set_horizon(self.horizon);
+        }
+    }
+
     /// Takes the current lineage. After a reset upstream, the earlier times say nothing about the next records.
     fn follow_lineage(&mut self, task: &Task, committed: Progress, state: Option<&KeyedStore>) {
-        let follow = &task.chain.main.follow;
         let lineage = task.chain.time.lineage(task).get();
         if lineage.since != self.lineage.since {
             (self.watermark, self.first_survey_by) = (Watermark::default(), Instant::now() + FIRST_SURVEY);
@@ -205,13 +201,18 @@ impl Timekeeper {
         let anew = Progress { lineage: lineage.since, stamp: committed.stamp, ..Progress::default() };
         self.progress = if committed.lineage >= lineage.since { committed } else { anew };
         self.progress.sets_times |= self.query.is_some_and(|role| role.sets_time);
+        self.activity = self.activity.max(committed.activity);
         state.inspect(|state| state.hold_time(lineage.is_mixed));
         let needs_time = lineage.is_mixed && (state.is_some() || lineage.feeds_aggregate);
-        let needs_idleness = lineage.feeds_aggregate || follow.time.idle_timeout_ms.is_some();
+        let needs_idleness = lineage.feeds_aggregate || self.idleness.timeout.is_some();
         if !needs_time && (lineage.feeders.is_empty() || !needs_idleness) {
             self.watcher = None;
         } else if self.watcher.is_none() {
-            let watcher = task.chain.time.watcher(task, !self.ignores_time() || lineage.feeds_aggregate);
+            let watcher = task.chain.time.watcher(
+                task,
+                !self.ignores_time() || lineage.feeds_aggregate,
+                self.idleness.reconnection,
+            );
             self.watcher = Some((Arc::clone(&watcher), watcher.surveys.clone()));
         }
         self.lineage = lineage;
@@ -241,10 +242,6 @@ impl Timekeeper {
                 let is_any_order = self.ordering.is_any_order;
                 let end = partition.log_end();
                 match self.query {
-                    Some(_) if self.asks_for_time() => {
-                        self.pauses.expected = time;
-                        self.releases.update_in_query(survey, survey.reached(), is_any_order, end);
-                    }
                     Some(_) => self.releases.update_in_query(survey, time, is_any_order, end),
                     None => self.releases.update(survey, (time, idle), is_any_order, end),
                 }
@@ -288,48 +285,9 @@ impl Timekeeper {
         }
     }
 
-    /// Returns the time after which the task can have work although nothing else happens.
-    fn next_check(&self, task: &Task, offset: Offset, state: Option<&KeyedStore>) -> Option<Duration> {
-        if self.is_asked() {
-            return Some(IDLE_CHECK);
-        }
-        let timeout = Duration::from_millis(task.chain.main.follow.time.idle_timeout_ms?);
-        let due = state?.next_wake()?;
-        // Rows that wait for the next millisecond do not wait for the clock.
-        if due <= self.time_reached(offset).saturating_add(1) {
-            return Some(IDLE_CHECK);
-        }
-        let until_timeout = timeout.saturating_sub(duration_of(self.clock.monotonic().since(self.last_read)));
-        let until_due = duration_of(due.saturating_sub(self.clock.earliest().get()));
-        Some(until_timeout.max(until_due).clamp(IDLE_CHECK, LONGEST_IDLE_CHECK))
-    }
-
-    /// Returns `idle-timeout`, if the task has had no records for that long.
-    fn passed_timeout(&self, task: &Task) -> Option<Duration> {
-        let timeout = task.chain.main.follow.time.idle_timeout_ms?;
-        (self.clock.monotonic().since(self.last_read).unsigned_abs() >= timeout).then(|| Duration::from_millis(timeout))
-    }
-
-    /// Tells the watcher if the task waits although `idle-timeout` has passed, and has windows that have ended by the clock.
-    fn note_if_overdue(&self, task: &Task, state: Option<&KeyedStore>) {
-        let Some(((watcher, _), _)) = self.watcher.as_ref().zip(self.passed_timeout(task)) else { return };
-        let has_records = self.merge.as_ref().is_some_and(|merge| merge.next_time().is_some());
-        if has_records || state.is_some_and(|state| state.is_due(self.clock.earliest().get())) {
-            watcher.overdue.note();
-        }
-    }
-
-    /// Returns the time up to which `idle-timeout` closes windows now.
-    fn time_out(&self, task: &Task, partition: &PartitionHandle, offset: Offset) -> Option<i64> {
-        let timeout = self.passed_timeout(task).filter(|_| offset >= partition.log_end())?;
-        let upstream = if self.lineage.feeders.is_empty() { None } else { self.survey.as_ref()?.slowest(timeout).0 };
-        // A window that has not ended by the clock still gets records that are on time.
-        Some(task.io.clock.earliest().get().min(upstream.unwrap_or(i64::MAX)))
-    }
-
     /// Returns the moment until which the next records wait for the first survey, if they do.
     fn postponed(&self, state: Option<&KeyedStore>) -> Option<Instant> {
-        let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none() || self.awaits_requests();
+        let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none();
         for_survey.then_some(self.first_survey_by).filter(|deadline| *deadline > Instant::now())
     }
 
@@ -353,10 +311,8 @@ impl Timekeeper {
     pub fn stream_time(&self, offset: Offset) -> i64 {
         match &self.merge {
             Some(merge) => self.releases.current.time.min(merge.next_time().unwrap_or(i64::MAX)),
-            None if self.lineage.is_mixed => {
-                self.logging.upstream_time(offset, self.watermark.at(offset)).max(self.progress.advanced)
-            }
-            None => self.progress.advanced,
+            None if self.lineage.is_mixed => self.watermark.at(offset),
+            None => 0,
         }
     }
 
@@ -366,8 +322,12 @@ impl Timekeeper {
     }
 
     /// Returns the time before which the records of a merged topic need not wait any longer.
-    pub const fn released_before(&self) -> i64 {
-        if self.ignores_time() { i64::MAX } else { self.releases.current.before }
+    pub fn released_before(&self) -> i64 {
+        if self.ignores_time() || self.merge.as_ref().is_some_and(Merge::has_only_future_turns) {
+            i64::MAX
+        } else {
+            self.releases.current.before
+        }
     }
 
     /// Returns the most that the stamps of released records may make the stream time. Those of a plugin that takes any order do not wait for it.
@@ -393,7 +353,7 @@ impl Timekeeper {
 
     /// Returns the time up to which windows close before the record at an offset.
     pub fn wake_until(&self, offset: Offset) -> i64 {
-        self.stream_time(offset).max(self.timed_out)
+        self.stream_time(offset).max(self.idleness.timed_out)
     }
 
     /// Notes records that a step has got in the open transaction, and whether they count as read and its results as written.
@@ -401,20 +361,37 @@ impl Timekeeper {
         &mut self,
         records: &Batch,
         processed: &Processed,
-        roles: (bool, bool),
+        roles @ (are_read, are_written): (bool, bool),
+        state: Option<&KeyedStore>,
     ) -> Result<(), FollowError> {
-        if roles.0 {
-            self.last_read = self.clock.monotonic();
-            self.timed_out = 0;
+        let before = self.progress;
+        self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles, self.horizon)?;
+        if are_read {
             self.dropped = 0;
         }
-        self.watch_times(records, processed, roles)?;
-        self.progress.note(records, processed.deferred, processed.batch.as_ref(), roles)
+
+        let has_read_later = self.progress.read > before.read;
+        let results = processed.batch.as_ref().unwrap_or(records);
+        let counts = if let Some(state) = state {
+            // An aggregate can drop records itself, as a query does in `WHERE`.
+            let has_effect = state.take_has_changes() || has_read_later || results.header().records_count > 0;
+            are_read && has_effect && has_timed_record(records, self.horizon, false)?
+        } else {
+            // Between the steps of a query, a result without a value only has a time.
+            let needs_value = self.query.is_some_and(|role| role.feeds_task);
+            let has_advanced = self.progress.written > before.written || has_read_later && !self.progress.sets_times;
+            has_advanced || are_written && has_timed_record(results, self.horizon, needs_value)?
+        };
+        self.activity = self.activity.max(1);
+        if counts {
+            self.note_activity();
+        }
+        Ok(())
     }
 
     /// Notes records of which none has reached the aggregate.
     pub fn note_dropped(&mut self, records: &Batch) -> Result<(), FollowError> {
-        self.dropped = timestamps(records)?.into_iter().min().unwrap_or(0);
+        self.dropped = self.horizon.believed(timestamps(records)?.into_iter().min().unwrap_or(0));
         Ok(())
     }
 
@@ -438,7 +415,7 @@ impl Timekeeper {
 
     /// Returns the progress that is committed with an offset.
     pub fn progress(&self, offset: Offset, state: Option<&KeyedStore>) -> Progress {
-        let Progress { written, time, sets_times, lineage, advanced, .. } = self.progress;
+        let Progress { written, time, sets_times, lineage, .. } = self.progress;
         if lineage == 0 {
             return Progress::default();
         }
@@ -458,25 +435,40 @@ impl Timekeeper {
             _ if self.window_lifetime.is_some() || first_end.is_some() => {
                 self.progress.time_of_windows(input, self.window_lifetime, first_end)
             }
-            (true, true) => written.min(input).max(advanced),
-            (true, false) => written.max(advanced),
+            (true, true) => written.min(input),
+            (true, false) => written,
             (false, _) => input,
         };
         let is_idle = self.survey.as_ref().is_some_and(|it| it.slowest(self.lineage.upstream_idle).0.is_none());
         let is_fed = !self.lineage.feeders.is_empty() && !is_idle;
         let owes_results = delay.is_some() && state.is_some_and(|state| state.is_due(i64::MAX))
             || first_end.is_some() && self.progress.owes_window_times(self.stamps_windows);
-        let has_open_windows = !is_fed && owes_results;
+        let owed = state.filter(|_| owes_results).and_then(|state| self.first_result(state, first_end));
+        let has_open_windows =
+            !is_fed && self.idleness.timed_out == 0 && owed.is_some_and(|time| time <= self.horizon.latest());
         let waits = is_fed || has_open_windows;
-        let asks = if self.asks_for_time() { self.progress.asks.max(input) } else { 0 };
-        let replays = self.logging.replay.is_some();
-        let progress = Progress { time, waits, has_open_windows, asks, replays, ..self.progress };
+        let upstream = self.survey.as_ref().and_then(|survey| survey.owed()).map(|time| self.behind(time));
+        let owes = owed.into_iter().chain(upstream).min().filter(|_| !waits).map_or(0, |time| time.max(1));
+        let activity = if self.lineage.feeds_aggregate { self.activity } else { 0 };
+        let progress = Progress { time, waits, has_open_windows, activity, owes, ..self.progress };
         match self.query {
             Some(role) => role.announce(progress),
             // An aggregate passes its time on without results. A filter may be there to keep wrong times out.
             None if state.is_some() => Progress { written: written.max(time), ..progress },
             None => progress,
         }
+    }
+
+    /// Returns a time that is not after the first result that the aggregate owes.
+    fn first_result(&self, state: &KeyedStore, first_end: Option<i64>) -> Option<i64> {
+        let due = if self.ordering.delay.is_some() { state.next_wake().map(|due| self.behind(due)) } else { None };
+        due.into_iter().chain(first_end).min().map(|time| time.saturating_sub(1))
+    }
+
+    /// Returns the time that later tasks may have when this one has a stream time. Those of its own query share it.
+    fn behind(&self, time: i64) -> i64 {
+        let is_shared = self.query.is_some_and(|role| role.feeds_task);
+        time.saturating_sub(self.ordering.delay.filter(|_| !is_shared).unwrap_or(0))
     }
 
     /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.

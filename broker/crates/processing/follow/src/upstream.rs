@@ -9,13 +9,15 @@ mod resting;
 
 use crate::FollowError;
 use crate::lineage::Feeder;
+use crate::outage::Reconnection;
 use crate::portion::time_on_network;
 use crate::progress::Progress;
 use crate::task::Task;
 use distant::{DistantSurveys, Overdue};
 use millrace_client::OffsetSpec;
-use millrace_metadata::Image;
+use millrace_metadata::{Image, is_merged};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, PartitionId, Timestamp, duration_of, message};
+use millrace_plugins::Horizon;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
 use resting::RestingWatcher;
@@ -44,8 +46,10 @@ pub(crate) fn standstill(io: &TopicIo) -> Duration {
 /// What the plugin of an upstream partition does. Only one that has caught up can become idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// It has processed all records.
+    /// It has processed all records, or keeps up with a flow of records that do not count.
     CaughtUp,
+    /// It has done so, but its producers may not be back from an outage yet.
+    Reconnecting,
     /// It has records left, or that is not known.
     Reading,
     /// The plugins that write to its own topic are not idle, or it has open windows.
@@ -63,10 +67,26 @@ pub(crate) struct UpstreamPartition {
     last_commit: (Option<i64>, LeaderEpoch),
     /// Since when it has had this activity and this offset.
     pub unchanged_since: Instant,
-    /// The same by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
-    unchanged_ms: Timestamp,
+    /// Since when it has had no records that count, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
+    quiet_since: Timestamp,
+    /// The end of its log, if that is known.
+    end: Option<i64>,
+    reconnection: Reconnection,
+    /// Whether its `idle-timeout` closes open windows before they are a problem.
+    times_out_soon: bool,
     /// Since when it has had this time.
     time_since: Instant,
+}
+
+impl UpstreamPartition {
+    /// Returns true if it has had no record that counts, no other leader and no change of its pause until a later commit.
+    fn is_quiet_until(&self, progress: Progress, commit: (Option<i64>, LeaderEpoch), is_paused: bool) -> bool {
+        let has_no_records = progress.activity > 0 || commit.0 == self.last_commit.0;
+        has_no_records
+            && progress.activity == self.progress.activity
+            && commit.1 == self.last_commit.1
+            && is_paused == (self.activity == Activity::Paused)
+    }
 }
 
 /// The upstream partitions at one moment. The records that their progress describes were in the outputs when the survey ended.
@@ -76,7 +96,7 @@ pub(crate) struct Survey {
     pub lineage: u64,
     pub began: Instant,
     /// The same by the monotonic clock.
-    began_ms: Timestamp,
+    pub began_ms: Timestamp,
     /// The partitions, by their topic, the name of the attachment, and their number.
     pub partitions: BTreeMap<(Arc<str>, Arc<str>, PartitionId), UpstreamPartition>,
 }
@@ -85,15 +105,20 @@ impl Survey {
     /// Returns the time of the slowest partition that has not been caught up for `idle`, and that of the slowest one that has.
     pub fn slowest(&self, idle: Duration) -> (Option<i64>, Option<i64>) {
         let is_idle = |it: &UpstreamPartition| {
-            it.activity == Activity::CaughtUp && duration_of(self.began_ms.since(it.unchanged_ms)) >= idle
+            it.activity == Activity::CaughtUp && duration_of(self.began_ms.since(it.quiet_since)) >= idle
         };
         let of = |wanted| self.partitions.values().filter(|it| is_idle(it) == wanted).map(|it| it.progress.time).min();
         (of(false), of(true))
     }
 
-    /// Returns the time that all partitions have reached, including the idle ones.
-    pub fn reached(&self) -> i64 {
-        self.partitions.values().map(|it| it.progress.time).min().unwrap_or(0)
+    /// Returns the time of the earliest result that a partition owes although it may be idle.
+    pub fn owed(&self) -> Option<i64> {
+        self.partitions.values().map(|partition| partition.progress.owes).filter(|time| *time > 0).min()
+    }
+
+    /// Returns when a partition has last had records that count, by the monotonic clock.
+    pub fn last_activity(&self) -> Option<Timestamp> {
+        self.partitions.values().map(|partition| partition.quiet_since).max()
     }
 
     /// Returns the time of the slowest partition that has records left.
@@ -121,10 +146,13 @@ impl Survey {
         let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
         holders.find_map(|((topic, name, partition), it)| {
             let name = image.step_name(topic, name);
-            let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= standstill;
+            let closes_itself = it.activity == Activity::Waiting && it.progress.has_open_windows && it.times_out_soon;
+            let stands =
+                it.activity != Activity::CaughtUp && !closes_itself && it.unchanged_since.elapsed() >= standstill;
             let (state, next_step): (Message, Message) = match it.activity {
                 _ if it.time_since.elapsed() < if stands { standstill } else { HELD.1 } => return None,
                 Activity::CaughtUp if it.unchanged_since.elapsed() >= idle => return None,
+                Activity::Reconnecting => return None,
                 Activity::Paused => ("is paused".into(), message!("run `{command}`", command = name.resume_command())),
                 Activity::Leaderless => (
                     "has no leader".into(),
@@ -132,7 +160,7 @@ impl Survey {
                 ),
                 Activity::Waiting if it.progress.has_open_windows => (
                     "has open windows and receives no records that close them".into(),
-                    message!("set `idle-timeout` {place}", place = name.place_of_options()),
+                    message!("set a shorter `idle-timeout` {place}", place = name.place_of_options()),
                 ),
                 Activity::Waiting => (
                     message!("is waiting for the plugins that write to {topic}"),
@@ -196,8 +224,8 @@ struct TaskNeeds {
 
 impl Watcher {
     /// Starts to watch the upstream partitions of the attachment of a task. Unless it `lists_holders`, one that holds
-    /// back the time is no problem.
-    pub fn start(of: &Task, lists_holders: bool) -> Self {
+    /// back the time is no problem. `reconnection` has the outages before the first survey.
+    pub fn start(of: &Task, lists_holders: bool, reconnection: Reconnection) -> Self {
         let io = Arc::clone(&of.io);
         let (sender, surveys) = watch::channel(None);
         let held = lists_holders.then(|| io.cluster.problems().slot(Code::TimeHeld, of.subject()));
@@ -206,7 +234,7 @@ impl Watcher {
         let distant = DistantSurveys::new(of.at.topic, Arc::clone(&overdue));
         let resting = RestingWatcher::new(of, Arc::clone(&needs));
         let mut task = JoinSet::new();
-        task.spawn(async move { run(&io, &sender, held.as_ref(), resting, distant).await });
+        task.spawn(async move { run(&io, &sender, held.as_ref(), resting, distant, reconnection).await });
         Self { surveys, needs, overdue, _task: task }
     }
 
@@ -234,6 +262,7 @@ async fn run(
     held: Option<&Slot>,
     mut resting: RestingWatcher,
     mut distant: DistantSurveys,
+    mut reconnection: Reconnection,
 ) {
     let needs = Arc::clone(&resting.needs);
     let read = &needs.read;
@@ -248,9 +277,12 @@ async fn run(
         }
         let began_ms = io.clock.monotonic();
         let mut survey = Survey { lineage: lineage.since, began, began_ms, partitions: BTreeMap::new() };
+        if let Some(stall) = resting.events.last_stall(&*io.clock) {
+            reconnection.note_outage(stall);
+        }
         let mut taken = Ok(());
         for feeder in &lineage.feeders {
-            taken = taken.and(add(io, &image, feeder, last.as_deref(), &mut survey).await);
+            taken = taken.and(add(io, &image, feeder, last.as_deref(), reconnection, &mut survey).await);
         }
         let is_changed = survey.partitions.values().any(|it| it.unchanged_since >= began || it.time_since >= began);
         let is_all_idle = taken.is_ok() && survey.slowest(lineage.upstream_idle).0.is_none();
@@ -293,12 +325,13 @@ async fn run(
     }
 }
 
-/// Adds the partitions of a feeder to a survey.
+/// Adds the partitions of a feeder to a survey. `reconnection` has the outages that have concerned all of them.
 async fn add(
     io: &TopicIo,
     image: &Image,
     feeder: &Feeder,
     last: Option<&Survey>,
+    reconnection: Reconnection,
     survey: &mut Survey,
 ) -> Result<(), FollowError> {
     let Some(topic) = image.topic_by_id(feeder.topic) else { return Ok(()) };
@@ -311,24 +344,48 @@ async fn add(
     let now = Instant::now();
     let now_ms = io.clock.monotonic();
     let is_paused = topic.control(&name).paused;
+    let horizon = Horizon::at(io.clock.now());
+    let times_out_soon = feeder.idle_timeout.is_some_and(|timeout| timeout < HELD.1);
     for (index, partition) in topic.numbered() {
-        let found = offsets.get(&index);
-        let progress = feeder.progress(found.map_or("", |it| &it.metadata));
-        let activity = match found.zip(ends.get(&index)) {
-            _ if is_paused => Activity::Paused,
-            _ if partition.leader.get() < 0 => Activity::Leaderless,
-            Some((found, end)) if found.offset >= end.get() && progress.waits => Activity::Waiting,
-            Some((found, end)) if found.offset >= end.get() => Activity::CaughtUp,
-            _ => Activity::Reading,
-        };
         let key = (Arc::clone(&topic_name), Arc::clone(&name), index);
         let before = last.filter(|last| last.lineage == survey.lineage).and_then(|last| last.partitions.get(&key));
-        let last_commit = (found.map(|it| it.offset), partition.leader_epoch);
+        let found = offsets.get(&index);
+        let progress = feeder.progress(found.map_or("", |it| &it.metadata)).corrected(horizon);
+        let offset = found.map(|it| it.offset);
+        let end = ends.get(&index).map(|end| end.get());
+        let last_commit = (offset, partition.leader_epoch);
+
+        let mut reconnection = before.map_or(reconnection, |before| before.reconnection.max(reconnection));
+        if before.is_some_and(|before| before.last_commit.1 != partition.leader_epoch) {
+            reconnection.note_outage(now_ms);
+        }
+        let quiet = before.filter(|before| before.is_quiet_until(progress, last_commit, is_paused));
+        // Under a steady flow of records that do not count, a task is never quite at the end of its log.
+        let keeps_up = !is_merged(&topic.name)
+            && quiet
+                .is_some_and(|before| offset > before.last_commit.0 && before.end.is_some() && offset >= before.end);
+        let activity = match offset.zip(end) {
+            _ if is_paused => Activity::Paused,
+            _ if partition.leader.get() < 0 => Activity::Leaderless,
+            Some((offset, end)) if offset < end && !keeps_up => Activity::Reading,
+            None => Activity::Reading,
+            Some(_) if progress.waits => Activity::Waiting,
+            Some(_) if reconnection.remaining(now_ms).is_zero() => Activity::CaughtUp,
+            Some(_) => Activity::Reconnecting,
+        };
+
         let unchanged = before.filter(|it| (it.last_commit, it.activity) == (last_commit, activity));
-        let (unchanged_since, unchanged_ms) =
-            unchanged.map_or((now, now_ms), |it| (it.unchanged_since, it.unchanged_ms));
-        let time_since = before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since);
-        let found = UpstreamPartition { progress, activity, last_commit, unchanged_since, unchanged_ms, time_since };
+        let found = UpstreamPartition {
+            progress,
+            activity,
+            last_commit,
+            unchanged_since: unchanged.map_or(now, |before| before.unchanged_since),
+            quiet_since: quiet.map_or(now_ms, |before| before.quiet_since),
+            end,
+            reconnection,
+            times_out_soon,
+            time_since: before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since),
+        };
         survey.partitions.insert(key, found);
     }
     Ok(())
@@ -350,7 +407,10 @@ pub(crate) mod tests {
                 activity: *activity,
                 last_commit,
                 unchanged_since: since,
-                unchanged_ms: Timestamp::new(-1000 * seconds.cast_signed()),
+                quiet_since: Timestamp::new(-1000 * seconds.cast_signed()),
+                end: Some(0),
+                reconnection: Reconnection::default(),
+                times_out_soon: false,
                 time_since: since,
             };
             (("in".into(), "p".into(), PartitionId::new(index)), partition)

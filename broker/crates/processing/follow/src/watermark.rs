@@ -101,7 +101,7 @@ impl Watermark {
         let (active, idle) = survey.slowest(idle);
         // Records that a plugin has left out release the time, but do not advance it.
         let written = survey.latest().max(self.delayed).min(most);
-        active.into_iter().chain(idle.map(|time| time.max(self.delayed))).fold(written, i64::min)
+        active.into_iter().chain(idle.map(|time| time.max(self.delayed))).chain(survey.owed()).fold(written, i64::min)
     }
 
     /// Returns true if idle partitions will follow a later time, once a survey begins after their delay.
@@ -184,7 +184,7 @@ impl Releases {
 mod tests {
     use super::*;
     use crate::progress::tests::batch;
-    use crate::upstream::Activity::{self, CaughtUp, Leaderless, Paused, Reading, Waiting};
+    use crate::upstream::Activity::{self, CaughtUp, Leaderless, Paused, Reading, Reconnecting, Waiting};
     use crate::upstream::tests::survey;
 
     const IDLE: Duration = Duration::from_secs(2);
@@ -203,12 +203,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_partition_that_has_caught_up_is_idle_and_it_follows_with_a_delay() {
-        for activity in [Reading, Waiting, Paused, Leaderless] {
+        for activity in [Reading, Waiting, Paused, Leaderless, Reconnecting] {
             assert_eq!(times(&[(900, CaughtUp, 9), (100, activity, 9)]).await, [100, 100], "{activity:?}");
         }
         assert_eq!(times(&[(900, CaughtUp, 9), (100, CaughtUp, 1)]).await, [100, 100]);
         assert_eq!(times(&[(900, CaughtUp, 9), (100, CaughtUp, 9)]).await, [100, 900]);
         assert_eq!(times(&[(900, Reading, 0), (500, Reading, 0), (0, CaughtUp, 9)]).await, [0, 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_partition_follows_only_up_to_a_result_that_it_owes() {
+        let mut watermark = Watermark::default();
+        let mut expected = |owes| {
+            let mut survey = survey(&[(100, CaughtUp, 9), (900, CaughtUp, 9)]);
+            survey.partitions.values_mut().next().unwrap().progress.owes = owes;
+            watermark.expected(&survey, IDLE, [0, i64::MAX])
+        };
+        assert_eq!(expected(500), 100);
+        tokio::time::advance(IDLE).await;
+        assert_eq!([500, 5000, 0].map(expected), [500, 900, 900]);
     }
 
     #[tokio::test(start_paused = true)]

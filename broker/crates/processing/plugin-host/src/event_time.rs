@@ -7,6 +7,7 @@ use crate::answer::{Answer, AnswerContent};
 use crate::apply::{Applied, OnRejection};
 use crate::attachment::Attachment;
 use crate::cancel::CancelToken;
+use crate::horizon::Horizon;
 use crate::keyed::{Entries, KeyedStore, Stores};
 use crate::records::{Records, WORDS};
 use millrace_model::record::write_varlong;
@@ -64,7 +65,6 @@ impl Entries {
 
     pub(crate) fn wake_at(&mut self, time: i64) {
         self.event_time.wake_at = Some(self.event_time.wake_at.map_or(time, |earlier| earlier.min(time)));
-        self.event_time.last_request = self.event_time.last_request.max(time);
     }
 
     pub(crate) fn report_late(&mut self, index: u32) -> Result<(), Fault> {
@@ -80,6 +80,11 @@ impl KeyedStore {
     /// Sets whether only [`Self::advance_time`] and [`Attachment::wake`] advance the stream time, and records do not.
     pub fn hold_time(&self, is_held: bool) {
         self.lock().event_time.is_held = is_held;
+    }
+
+    /// Sets the latest timestamp with which a record advances the stream time. At first, every one does.
+    pub fn set_horizon(&self, horizon: Horizon) {
+        self.lock().event_time.horizon = horizon;
     }
 
     /// Advances the stream time, unless the guest has to be woken before.
@@ -108,9 +113,9 @@ impl KeyedStore {
         self.lock().event_time.wake_at
     }
 
-    /// Returns the latest time for which the guest has asked to be woken since the state was restored.
-    pub fn last_request(&self) -> i64 {
-        self.lock().event_time.last_request
+    /// Returns true if calls with records have changed entries since the last call of this function or of [`Attachment::wake`].
+    pub fn take_has_changes(&self) -> bool {
+        std::mem::take(&mut self.lock().event_time.has_changes)
     }
 
     /// Returns the late records of the last call, which had this many records and this answer.
@@ -172,6 +177,7 @@ impl Attachment {
             }
             record.apply(0..1, &answer, OnRejection::Drop, &mut woken.emitted)?;
             state.accept();
+            state.lock().event_time.has_changes = false;
         }
         Ok(woken)
     }
@@ -208,6 +214,19 @@ mod tests {
             entries.begin_record(110);
             assert_eq!(entries.kept(b"id").unwrap(), Some((Vec::new(), Some(110))));
         }
+    }
+
+    #[test]
+    fn a_record_from_the_future_is_ahead_of_the_stream_time_and_expires_nothing() {
+        let store = KeyedStore::new(1 << 20);
+        store.set_horizon(Horizon::at(millrace_model::Timestamp::new(1000)));
+        let mut entries = store.lock();
+        assert_eq!(entries.begin_record(500), 500);
+        entries.put(b"id", b"", Some(700)).unwrap();
+        assert_eq!((entries.begin_record(61_001), entries.record_time()), (500, 61_001));
+        assert_eq!(entries.begin_record(600), 600);
+        assert!(entries.get(b"id").unwrap().is_some());
+        assert_eq!(entries.begin_record(61_000), 61_000);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod table;
 pub use changes::{ChangePage, ChangeView};
 pub use floor::{Floor, held_expiry, held_time, plain_expiry};
 
+use crate::horizon::Horizon;
 use crate::timers::progress::TimerProgress;
 use crate::values::{StoredValue, Values};
 use crate::windows::pending::Addition;
@@ -194,8 +195,10 @@ pub(crate) struct EventTime {
     pub timestamp: i64,
     /// The earliest time for which the guest has asked to be woken.
     pub wake_at: Option<i64>,
-    /// The latest time for which it has asked since the state was restored.
-    pub last_request: i64,
+    /// Records from beyond this leave the stream time as it is.
+    pub horizon: Horizon,
+    /// Whether calls with records have changed entries since the caller last asked.
+    pub has_changes: bool,
     /// Whether the next call has no records.
     pub is_waking: bool,
     /// The late records of the current call, with their distance from the stream time.
@@ -224,7 +227,7 @@ impl Entries {
         self.event_time.timestamp = timestamp;
         self.event_time.addition = None;
         self.event_time.timers.leave_record();
-        if !self.event_time.is_held {
+        if !self.event_time.is_held && timestamp <= self.event_time.horizon.latest() {
             self.time = self.record_time();
         }
         self.time
@@ -412,6 +415,7 @@ impl Entries {
     }
 
     fn mark_accepted(&mut self) {
+        self.event_time.has_changes |= !self.undo.is_empty();
         for ((key, value), before) in self.undo.drain(..) {
             let expires = value.as_ref().and_then(|value| value.expires);
             let value = value.as_ref().map(|value| &*value.bytes);

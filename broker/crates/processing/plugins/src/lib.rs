@@ -67,8 +67,9 @@ pub use stage::{Halt, TopicStage};
 pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
-    ChangePage, ChangeView, Floor, InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins, ResultOrdering,
-    Route, RoutePartition, StoredValue, Stores, Values, allocator, description, held_expiry, held_time, plain_expiry,
+    ChangePage, ChangeView, Floor, Horizon, InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins,
+    ResultOrdering, Route, RoutePartition, StoredValue, Stores, Values, allocator, description, held_expiry, held_time,
+    plain_expiry,
 };
 
 use futures::FutureExt;
@@ -586,7 +587,7 @@ impl PluginsInner {
             let grants = granted.map_err(|error| AttachmentFault::Unsupported(error.to_string()))?;
             Ok(runtime.attach_granted(&plugin, options, grants, cancel)?)
         };
-        let has_timeout = attachment.follow.as_ref().is_some_and(|follow| follow.time.idle_timeout_ms.is_some());
+        let has_timeout = attachment.follow.as_ref().is_some_and(|follow| follow.time.idle_timeout(false).is_some());
         match job::run(&*self.threads, &Lane::control(), start).await {
             Some(Ok(attached)) if has_timeout && !attached.can_wake() => {
                 let reason =

@@ -158,9 +158,6 @@ pub fn title_of_step(results: &Topic, step: &str) -> Option<String> {
 
 /// Says what an internal topic of the query of `results` has, such as `the state of "group by city" for totals`.
 pub fn title_of_internal(image: &Image, results: &Topic, name: &str) -> Option<String> {
-    if millrace_metadata::is_time_log(name) {
-        return Some(format!("the pauses of a source of {}", results.name));
-    }
     let steps = image.query_steps(results);
     // A merged topic is also the output of earlier steps, but its reader says more about it.
     let reader = steps.iter().find(|(input, ..)| input.name == name).map(|step| ("input", step));

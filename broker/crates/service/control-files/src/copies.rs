@@ -14,7 +14,7 @@ use millrace_control::requests::existing;
 use millrace_control::{ControlError, required};
 use millrace_metadata::{
     Attachment, Connector, ConnectorKind, DEAD_LETTER_TOPIC, Follow, Image, InternalTopic, PLUGIN_LOGS, Property,
-    Relation, Topic, inbox_name, is_time_log,
+    Relation, Topic, inbox_name,
 };
 use millrace_model::{PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -85,8 +85,6 @@ impl Search<'_> {
     fn find(&mut self, name: &str, kind: CopyKind) {
         let Some(topic) = self.image.topic(name.trim()).filter(|it| self.seen.insert(it.id)) else { return };
         let kind = match InternalTopic::of(&topic.name) {
-            // It has only offsets and times.
-            Some(_) if is_time_log(&topic.name) => return,
             Some(InternalTopic::Changelog) => CopyKind::State,
             Some(InternalTopic::PluginLogs) => CopyKind::PluginLogs,
             Some(InternalTopic::LateRecords) => CopyKind::DeadLetters,

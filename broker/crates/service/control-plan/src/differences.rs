@@ -4,7 +4,7 @@ use millrace_api::{Action, Difference};
 use millrace_config::units::exact_bytes;
 use millrace_files::query::{Definition, PluginTable, plugin_tables};
 use millrace_metadata::security::Owner;
-use millrace_metadata::{Attachment, HostGrants, Query};
+use millrace_metadata::{Attachment, HostGrants, Query, TimeOptions};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -234,7 +234,10 @@ const PARTS: [(&str, PartOf); 24] = [
     (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
     (".retract", |one| one.follow.as_ref()?.retracts.then_some(true.into())),
     (".late", |one| one.follow.as_ref()?.time.late_policy().map(Into::into)),
-    (".idle-timeout", |one| Some(format!("{}ms", one.follow.as_ref()?.time.idle_timeout_ms?).into())),
+    (".idle-timeout", |one| match one.follow.as_ref()?.time.idle_timeout_ms? {
+        TimeOptions::NEVER_MS => Some("never".into()),
+        timeout => Some(format!("{timeout}ms").into()),
+    }),
     (".upstream-idle", |one| Some(format!("{}ms", one.follow.as_ref()?.time.upstream_idle_ms?).into())),
     (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
     (".table", |one| {

@@ -15,6 +15,7 @@
 
 mod connectors;
 mod differences;
+mod grace;
 mod grants;
 mod guard;
 mod hazards;
@@ -122,6 +123,7 @@ impl Plan {
             problems = plan.set_queries(desired, image, &mut tried);
             for topic in desired {
                 problems.extend(links::check(topic, &tried));
+                problems.extend(grace::check(topic, image));
             }
             for topic in desired {
                 if let Err(reason) = links::check_unused(&topic.file.name.value, &topic.attachments, image) {

@@ -109,12 +109,6 @@ fn warnings_if_kept(topic: &str, old: &Query, new: &Query) -> Vec<Message> {
              what the sources still have, run `millrace plugin reset {topic} --to beginning`"
         ));
     }
-    if old.time.is_some() && old.time != new.time {
-        warnings.push(message!(
-            "the query of {topic} has new settings for time, so it forgets the pauses of its sources; a reset can then \
-             include records that were late"
-        ));
-    }
     if old.from != new.from {
         warnings.push(message!(
             "the query of {topic} continues at its offsets, whatever `from` is; `millrace plugin reset` moves it"

@@ -136,6 +136,7 @@ impl SqlService {
                 .client()
                 .map(|it| Arc::new(CallerIdentity::new(&it.principal, &it.groups))),
             follows: follow,
+            clock: self.clock.clone(),
             halts: parsed.request.on_fault == SqlFaultPolicy::Halt,
             // With this margin, the limit of the whole query applies first.
             state_bytes: self.records.budget().query_bytes / 4 * 5,

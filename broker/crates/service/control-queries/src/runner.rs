@@ -9,11 +9,11 @@
 mod start;
 mod time;
 
-use millrace_model::own_words;
+use millrace_model::{Clock, own_words};
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::sandbox::{Destination, Portion, Runner, Step, StepError, StepOutput};
-use millrace_plugins::{AttachmentError, KeyedStore, RecordOrigin, TracedRecords};
+use millrace_plugins::{AttachmentError, Horizon, KeyedStore, RecordOrigin, TracedRecords};
 pub use start::RunnerOptions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,6 +77,7 @@ pub struct PlanRunner {
     tasks: Vec<TaskTime>,
     inputs: Vec<PlanInput>,
     tables: Vec<KeyedStore>,
+    clock: Option<Arc<dyn Clock>>,
     follows: bool,
     halts: bool,
     /// The latest phase that has begun.
@@ -85,6 +86,10 @@ pub struct PlanRunner {
     ended: usize,
     /// The position of the step that has halted, and its fault. Only later steps continue.
     halted: Option<(usize, (RecordOrigin, String))>,
+}
+
+fn horizon_of(clock: Option<&dyn Clock>) -> Horizon {
+    clock.map(|clock| Horizon::at(clock.now())).unwrap_or_default()
 }
 
 impl PlanRunner {
@@ -116,7 +121,7 @@ impl PlanRunner {
     /// Takes the next records of an input. The caller must have done all [work](Self::work) on the earlier ones.
     pub fn push(&mut self, input: &PlanInput, records: TracedRecords) {
         if let Some(task) = self.tasks.get_mut(input.task).filter(|task| self.follows && task.timing_step.is_none()) {
-            records.raise_times(&mut task.reached);
+            records.raise_times(&mut task.reached, horizon_of(self.clock.as_deref()));
         }
         if let Some(first) = self.steps.iter().position(|step| step.task == input.task) {
             self.runner.push(first, Portion { records, source: (0, 0), caller: self.caller.clone() });
@@ -179,7 +184,7 @@ impl PlanRunner {
         }
         if let Some(task) = self.tasks.get_mut(planned.task).filter(|task| self.follows && task.timing_step == Some(at))
         {
-            results.raise_times(&mut task.reached);
+            results.raise_times(&mut task.reached, horizon_of(self.clock.as_deref()));
         }
         if !matches!(step.destination, Destination::Caller) {
             results = TracedRecords::default();

@@ -10,7 +10,7 @@ use millrace_files::queue;
 use millrace_files::topic::{MEMORY, TIME, TIME_WITH_STATE};
 use millrace_metadata::Property;
 use millrace_metadata::{
-    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, Topic,
+    Attachment, Follow, Grants, HostGrants, Image, LookupTable, REPARTITION_PREFIX, StartAt, TimeOptions, Topic,
     default_dead_letter_topic, topic_of_file,
 };
 use millrace_secrets::withheld;
@@ -136,7 +136,8 @@ fn write_follow(file: &mut ExportedFile, follow: &Follow) {
     file.set("state", follow.state_bytes.map(exact_bytes));
     file.set("standby", follow.standby.then_some(true));
     file.set("late", follow.time.late_policy());
-    file.set("idle-timeout", follow.time.idle_timeout_ms.map(exact_period));
+    let timeout = |ms| if ms == TimeOptions::NEVER_MS { "never".to_owned() } else { exact_period(ms) };
+    file.set("idle-timeout", follow.time.idle_timeout_ms.map(timeout));
     file.set("upstream-idle", follow.time.upstream_idle_ms.map(exact_period));
     file.set("retract", follow.retracts.then_some(true));
     file.set("rate", follow.rate);

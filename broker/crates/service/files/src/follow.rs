@@ -16,7 +16,7 @@
 //! partitions = 6                       # of the topic that the broker puts before an aggregate
 //! standby = true                       # followers keep a copy of the state
 //! late = "dead-letter"                 # in place of the automatic topic; or "drop"
-//! idle-timeout = "1m"                  # closes the windows of a partition without records
+//! idle-timeout = "1m"                  # closes the windows of a partition without records; or "never"
 //! upstream-idle = "2s"                 # how long an upstream partition without records holds the time
 //! retract = true                       # tombstones for the outputs that do not get a record
 //! rate = 1000                          # records per second and partition
@@ -234,11 +234,16 @@ pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
     }
     let ms = |text: &str| units::duration(text).map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let idle = |key| section.quantity(key, ms, ["100ms", "365d"]).map(|idle| idle.value);
+    let idle_timeout_ms = match section.text("idle-timeout") {
+        Some(timeout) if timeout.value == "never" => Some(TimeOptions::NEVER_MS),
+        Some(_) => idle("idle-timeout"),
+        None => None,
+    };
     TimeOptions {
         keeps_late: late.as_deref() == Some("dead-letter"),
         drops_late: late.as_deref() == Some("drop"),
         has_floor: false,
-        idle_timeout_ms: idle("idle-timeout"),
+        idle_timeout_ms,
         upstream_idle_ms: idle("upstream-idle"),
     }
 }

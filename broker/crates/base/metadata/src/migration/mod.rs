@@ -4,6 +4,7 @@
 //! - `built_in` tells the built-in plugins in a store from those of users.
 //! - `replay` has the rules by which old entries of the Raft log are applied.
 //! - `state_memory` decides a precondition that only those entries have.
+//! - `time_logs` deletes the topics in which queries have recorded their pauses.
 //! - `traces` tells the kind of a connector's trace that is only a text.
 //! - An attachment passes [`Attachment::migrate`] whenever it enters an image: from a command, or from a snapshot,
 //!   which is also how a restore reads a bucket. The next snapshot stores the result. From metadata version 14 on,
@@ -20,10 +21,13 @@ mod between_steps;
 mod built_in;
 mod replay;
 mod state_memory;
+mod time_logs;
 mod traces;
 mod traits;
 
 pub(crate) use replay::{FIRST_LEVEL, Rule};
+pub use time_logs::QueryTime;
+pub(crate) use time_logs::is_time_log;
 pub use traces::kind_of_trace;
 
 use crate::{Attachment, MetadataVersion, Query, Topic};

@@ -100,6 +100,9 @@ impl Image {
             // It is not known which of their replicas a person has chosen.
             self.pin_all(true);
         }
+        if self.version < MetadataVersion::V14 && version >= MetadataVersion::V14 {
+            self.remove_time_logs();
+        }
     }
 }
 

@@ -155,9 +155,8 @@ impl Image {
             ));
         }
         let (number, paused) = (self.index, topic.build.as_ref().is_some_and(|build| build.paused));
-        let twin = self.twin_for(topic, &query);
         let mut build =
-            QueryBuild { query, number, start, paused, uncleared: BTreeSet::new(), former_writers: Vec::new(), twin };
+            QueryBuild { query, number, start, paused, uncleared: BTreeSet::new(), former_writers: Vec::new() };
         if build.query.is_updating {
             build.uncleared = topic.numbered().map(|(partition, _)| partition).collect();
             build.former_writers = self.writers_of_results(topic);

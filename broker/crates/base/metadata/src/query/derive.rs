@@ -71,7 +71,7 @@ impl QueryBuild {
         all
     }
 
-    /// Returns its topics. The nodes create the changelogs, the time logs and the inboxes among them when they need them.
+    /// Returns its topics. The nodes create the changelogs and the inboxes among them when they need them.
     pub fn own_topics(&self, results: &str) -> BTreeSet<String> {
         let mut all = self.internal_topics(results).into_keys().into_set();
         for task in &self.query.tasks {
@@ -152,9 +152,9 @@ impl Image {
         }
     }
 
-    /// Returns the topic with the query that has a merged topic, a table, a changelog, a time log or an inbox.
+    /// Returns the topic with the query that has a merged topic, a table, a changelog or an inbox.
     pub fn query_owning(&self, name: &str) -> Option<&Arc<Topic>> {
-        if name.starts_with(crate::INBOXES) || super::is_time_log(name) {
+        if name.starts_with(crate::INBOXES) || crate::migration::is_time_log(name) {
             return self
                 .topics()
                 .find(|it| it.build.as_ref().is_some_and(|build| build.own_topics(&it.name).contains(name)));

@@ -25,14 +25,12 @@ struct Walk<'a> {
 pub(super) fn between(before: &Image, after: &Image) -> BTreeSet<Event> {
     let changes = Delta::between(before, after).topics;
     let mut walk = Walk { image: after, events: BTreeSet::new(), downstream: Vec::new(), upstream: Vec::new() };
-    let mut rebuilt = BTreeSet::new();
     for change in &changes {
         let old = change.before().map(|topic| &**topic);
         let new = change.after().map(|topic| &**topic);
         let Some(topic) = new.or(old) else { continue };
         walk.events.insert(Event::Topic(topic.name.clone()));
         if old.and_then(|old| old.build.as_ref()) != new.and_then(|new| new.build.as_ref()) {
-            rebuilt.insert(topic.name.as_str());
             walk.add_query(topic);
         }
         match old.zip(new).filter(|(old, new)| is_same_for_readers(old, new)) {
@@ -42,15 +40,6 @@ pub(super) fn between(before: &Image, after: &Image) -> BTreeSet<Event> {
                 for (step, _) in old.into_iter().flat_map(Topic::followers) {
                     walk.add_outputs(step);
                 }
-            }
-        }
-    }
-    if !rebuilt.is_empty() {
-        // A query can follow the time logs of another one.
-        for topic in after.topics() {
-            let twin = topic.build.as_ref().and_then(|build| build.twin.as_deref());
-            if twin.is_some_and(|twin| rebuilt.contains(twin)) {
-                walk.add_query(topic);
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::merge::{Cursor, Merge, Merged};
 use crate::{FollowError, lag};
 use millrace_model::Offset;
 use millrace_partition::PartitionHandle;
-use millrace_plugins::{RecordOrigin, RecordOrigins};
+use millrace_plugins::{Horizon, RecordOrigin, RecordOrigins};
 use millrace_topic_io::chunk::{self, Chunk};
 use std::ops::Range;
 use tokio::time::Instant;
@@ -28,6 +28,7 @@ impl Task {
         cursor.scanned = cursor.scanned.max(offset);
         let mut merge = Merge::new(cursor.clone());
         self.read_again(partition, offset..cursor.scanned, &mut merge).await?;
+        merge.latest = Horizon::at(self.io.clock.now()).corrected(merge.latest);
         Ok(merge)
     }
 
@@ -121,10 +122,12 @@ impl Task {
     async fn process_taken(&self, taken: &Merged, is_in_turn: bool, work: &mut Work<'_>) -> Result<usize, FollowError> {
         let Merged { records, offsets, origins } = taken;
         let began = Instant::now();
-        // Where the sources advance the time, only a tie can miss its turn.
-        let has_its_time = is_in_turn || work.timekeeper.asks_for_time();
+        // In a query, a tie can miss its turn, and must still have its time.
+        let has_its_time = is_in_turn || work.timekeeper.is_of_query();
         let most = if has_its_time { work.timekeeper.most_time_of_records() } else { 0 };
-        let limited = origins.records.iter().map(|origin| RecordOrigin { time: origin.time.min(most), ..*origin });
+        let horizon = work.timekeeper.horizon;
+        let time_of = |stamp: i64| if horizon.rules_out(stamp) { 0 } else { stamp.min(most) };
+        let limited = origins.records.iter().map(|origin| RecordOrigin { time: time_of(origin.time), ..*origin });
         let passage = Passage {
             records: records.clone(),
             offsets: offsets.as_slice().into(),

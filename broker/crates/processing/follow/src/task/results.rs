@@ -142,6 +142,7 @@ impl Task {
             is_mixed: work.timekeeper.is_mixed(),
             ordering: work.timekeeper.ordering,
             progress: work.timekeeper.current(),
+            horizon: work.timekeeper.horizon,
         };
         let causes = Arc::clone(&passage.causes);
         let distribute = move || {

@@ -121,7 +121,7 @@ impl Task {
             reached = match (self.is_merged(), keeper.is_mixed()) {
                 (true, _) => origin.time,
                 (false, true) => reached,
-                (false, false) => reached.max(timestamp),
+                (false, false) => reached.max(keeper.horizon.believed(timestamp)),
             };
             Cause { offset, timestamp, reached }
         });
@@ -177,7 +177,8 @@ impl Task {
                 let reader = if self.chain.main.has_state() { self.chain.main_at } else { 0 };
                 // The results of a call without records stand in for records, but say nothing about the time of the topic.
                 let is_read = at == reader && !(passage.are_results && at == first);
-                work.timekeeper.note_step(&passage.records, &processed, (is_read, is_last))?;
+                let state = work.stores.get(self.chain.main_at).and_then(|stores| stores.state.as_ref());
+                work.timekeeper.note_step(&passage.records, &processed, (is_read, is_last), state)?;
             }
             let results = match &processed.batch {
                 _ if is_last => None,

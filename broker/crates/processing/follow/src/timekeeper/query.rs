@@ -42,6 +42,16 @@ impl QueryRole {
 }
 
 impl Timekeeper {
+    /// Returns true for the task of a query.
+    pub const fn is_of_query(&self) -> bool {
+        self.query.is_some()
+    }
+
+    /// Returns the stream time that stored records from an offset on have at least. A plugin may have to be woken before it gets that.
+    pub fn time_of_records(&self, offset: Offset) -> i64 {
+        if self.is_of_query() { self.stream_time(offset) } else { 0 }
+    }
+
     /// Returns true for a step of a query that needs no order but that of each writer, so that its records never wait.
     ///
     /// A step with a floor reads a backlog in the order of time. The floor follows the slowest partition, so the rows of

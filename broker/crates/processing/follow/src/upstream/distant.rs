@@ -5,6 +5,7 @@
 
 use super::{Activity, HELD, Survey, add};
 use crate::lineage::Feeder;
+use crate::outage::Reconnection;
 use millrace_metadata::{Image, StepName, topic_of_file};
 use millrace_model::{Message, TopicId, lock, message};
 use millrace_topic_io::TopicIo;
@@ -48,7 +49,7 @@ impl DistantSurveys {
         let began_ms = io.clock.monotonic();
         let mut survey = Survey { lineage: 0, began, began_ms, partitions: BTreeMap::new() };
         for feeder in Feeder::all_before(image, self.topic) {
-            add(io, image, &feeder, last.as_ref(), &mut survey).await.ok()?;
+            add(io, image, &feeder, last.as_ref(), Reconnection::default(), &mut survey).await.ok()?;
         }
         standing(self.last.insert(survey), image)
     }
@@ -61,12 +62,12 @@ fn standing(survey: &Survey, image: &Image) -> Option<(Message, Message)> {
     all.into_iter().find_map(|((topic, name, _), it)| {
         let chain = image.topic(topic)?.chain_of(name);
         let mut steps = chain.iter().filter_map(|step| Some((*step, step.follow.as_ref()?)));
-        let (attachment, main) = steps.clone().find(|(_, follow)| follow.state_bytes.is_some()).or(steps.next_back())?;
+        let (attachment, _) = steps.clone().find(|(_, follow)| follow.state_bytes.is_some()).or(steps.next_back())?;
         let name = attachment.step_name(topic_of_file(topic));
         let (state, next_step) = match it.activity {
             Activity::Paused => ("is paused", message!("run `{command}`", command = name.resume_command())),
-            Activity::Waiting if it.progress.has_open_windows && main.time.idle_timeout_ms.is_none() => {
-                let next_step = message!("set `idle-timeout` {place}", place = name.place_of_options());
+            Activity::Waiting if it.progress.has_open_windows && !it.times_out_soon => {
+                let next_step = message!("set a shorter `idle-timeout` {place}", place = name.place_of_options());
                 ("has open windows and receives no records that close them", next_step)
             }
             _ => return None,

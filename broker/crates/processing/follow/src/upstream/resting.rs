@@ -5,7 +5,7 @@
 //! they get records.
 
 use super::{Survey, TaskNeeds};
-use crate::lineage::{Feeder, Lineage};
+use crate::events::Events;
 use crate::rest::{Rest, is_in_sync};
 use crate::task::Task;
 use millrace_model::{Timestamp, duration_of};
@@ -19,17 +19,15 @@ use std::time::Duration;
 pub(super) struct RestingWatcher {
     pub rest: Rest,
     pub needs: Arc<TaskNeeds>,
+    pub events: Arc<Events>,
     idle_timeout: Option<Duration>,
-}
-
-fn feeders_of(lineage: &Lineage) -> &[Feeder] {
-    &lineage.feeders
 }
 
 impl RestingWatcher {
     pub fn new(task: &Task, needs: Arc<TaskNeeds>) -> Self {
-        let rest = Rest::new(Arc::clone(task.chain.time.lineage(task)), feeders_of);
-        Self { rest, needs, idle_timeout: task.chain.main.follow.time.idle_timeout_ms.map(Duration::from_millis) }
+        let rest = Rest::new(Arc::clone(task.chain.time.lineage(task)));
+        let idle_timeout = task.chain.main.follow.time.idle_timeout(task.chain.main.has_state());
+        Self { rest, needs, events: Arc::clone(&task.events), idle_timeout }
     }
 
     /// Waits until another survey can tell the tasks something that this one does not.
@@ -73,7 +71,7 @@ impl RestingWatcher {
 
 /// Returns the time until the next partition has been unchanged for `timeout`, unless the survey shows that of all.
 fn until_timeout(survey: &Survey, timeout: Duration, now: Timestamp) -> Option<Duration> {
-    let changes = survey.partitions.values().map(|partition| partition.unchanged_ms);
+    let changes = survey.partitions.values().map(|partition| partition.quiet_since);
     let recent = changes.filter(|change| duration_of(survey.began_ms.since(*change)) < timeout);
     recent.map(|change| timeout.saturating_sub(duration_of(now.since(change)))).min()
 }

@@ -5,7 +5,7 @@ use millrace_model::codec::Compression;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
 use millrace_model::record::{NewRecord, RecordView, Records};
 use millrace_model::{Batch, BatchBuilder, Timestamp};
-use millrace_plugin_host::RecordOrigin;
+use millrace_plugin_host::{Horizon, RecordOrigin};
 use std::collections::BTreeMap;
 
 /// Where a record comes from.
@@ -64,10 +64,10 @@ impl TracedRecords {
     }
 
     /// Raises the time of each partition to the largest timestamp of its records.
-    pub fn raise_times(&self, times: &mut BTreeMap<i32, i64>) {
+    pub fn raise_times(&self, times: &mut BTreeMap<i32, i64>, horizon: Horizon) {
         for (record, trace) in self.iter() {
             let time = times.entry(trace.origin.partition).or_default();
-            *time = record.timestamp_delta().max(*time);
+            *time = horizon.believed(record.timestamp_delta()).max(*time);
         }
     }
 

@@ -5,15 +5,10 @@ use millrace_api::Upload;
 use millrace_config::Problem;
 use millrace_config::builtin::Builtin;
 use millrace_control_plan::{Desired, DesiredQuery, QueryReport, resolved};
-use millrace_files::query::TopicQuery;
-use millrace_metadata::{
-    ContentHash, Image, Query, QueryInput, QueryOutput, QueryStep, QueryTask, QueryTime, StartAt, StepInput,
-    TimeOptions,
-};
-use millrace_sql::{Plan, Program, Step, StepRows, StepState, Task, TaskInput, TaskOutput};
+use millrace_metadata::{ContentHash, Image, Query, QueryInput, QueryOutput, QueryStep, QueryTask, StartAt, StepInput};
+use millrace_sql::{Plan, Program, Step, StepRows, Task, TaskInput, TaskOutput};
 use serde_json::json;
 use sql_expr::plan::{Operator, Output, Stateful};
-use std::time::Duration;
 
 /// Adds the query that defines the topic, and the attached ones, whose steps its file already has.
 pub fn add_queries(
@@ -45,7 +40,7 @@ pub fn add_queries(
     let state_id = state_id(&planned.plan, &steps);
     let mut steps = steps.into_iter();
     let options = written.plugin.follow.as_ref();
-    let query = Query {
+    let mut query = Query {
         text: written.query.text.value.clone(),
         definition: serde_json::to_string(&planned.definition).unwrap_or_default(),
         is_updating: planned.plan.is_updating,
@@ -53,12 +48,14 @@ pub fn add_queries(
         partitions: options.and_then(|options| options.partitions.as_ref()?.value.try_into().ok()),
         owner: None,
         tasks: planned.plan.tasks.iter().map(|it| task(it, steps.by_ref().take(it.steps.len()).collect())).collect(),
-        time: query_time(&planned.plan, written, &state_id),
+        time: None,
         state_id,
     };
-    let wanted = DesiredQuery { query, plugins: planned.plugins, report };
     // A query that has stopped starts over in any case.
     let running = image.topic(name).filter(|topic| !topic.has_stopped_query()).and_then(|topic| topic.query());
+    // An unchanged file is no change.
+    query.time = running.filter(|running| query.continues(running)).and_then(|running| running.time.clone());
+    let wanted = DesiredQuery { query, plugins: planned.plugins, report };
     let kept = running.and_then(|running| unchanged::with_stored_steps(running, &wanted));
     desired.query = Some(kept.unwrap_or(wanted));
     Ok(())
@@ -74,20 +71,6 @@ fn state_id(plan: &Plan, steps: &[QueryStep]) -> String {
     functions.fold(plan.state_id.clone(), |id, (_, QueryStep { attachment, .. })| {
         ContentHash::of(format!("{id} {} {}", attachment.plugin.hash, attachment.config).as_bytes()).to_string()
     })
-}
-
-/// Returns what identifies the advances of a query's stream time, if its results depend on them.
-fn query_time(plan: &Plan, written: &TopicQuery, state_id: &str) -> Option<QueryTime> {
-    let mut states = plan.tasks.iter().flat_map(|task| &task.steps).flat_map(|step| &step.state);
-    if !states.any(StepState::depends_on_time) {
-        return None;
-    }
-    let TimeOptions { idle_timeout_ms, upstream_idle_ms, .. } = written.plugin.follow.as_ref()?.time;
-    let upstream_idle_ms = upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let grace_ms = written.grace.map_or(0, millis);
-    let settings = json!([state_id, grace_ms, written.expiry.map(millis), idle_timeout_ms, upstream_idle_ms]);
-    Some(QueryTime { id: format!("{:.16}", ContentHash::of(settings.to_string().as_bytes()).to_string()), grace_ms })
 }
 
 fn step_input(plan: &Plan, step: &Step) -> StepInput {

@@ -95,9 +95,6 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
             Some(StepState { bound: StateBound::Floor, .. }) => {
                 TimeOptions { has_floor: true, idle_timeout_ms: None, ..options.time }
             }
-            Some(state) if state.holds_rows => {
-                TimeOptions { idle_timeout_ms: Some(pause_that_ends_a_wait(step, options.time)), ..options.time }
-            }
             Some(state) if state.uses_time => options.time,
             Some(StepState { bound: StateBound::Expiry(_), .. }) => {
                 TimeOptions { idle_timeout_ms: None, ..options.time }
@@ -111,14 +108,6 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
     let dead_letter_topic = query.dead_letter_topic.clone();
     let owner = query.owner.clone();
     PluginUse { stage: query.stage, on_fault: query.on_fault, dead_letter_topic, owner, follow, ..plugin }
-}
-
-/// Returns the `idle-timeout` of a step whose newest rows would otherwise wait for ever on a quiet topic. By default it is no shorter
-/// than the step holds its rows. So a pause advances the stream time by no more than its own length.
-fn pause_that_ends_a_wait(step: &Step, time: TimeOptions) -> u64 {
-    let grace = sql_config(step).map_or(0, |config| config.grace.unsigned_abs());
-    let idle = time.upstream_idle_ms.unwrap_or(TimeOptions::UPSTREAM_IDLE_MS);
-    time.idle_timeout_ms.unwrap_or(idle.max(grace))
 }
 
 fn outline(task: &Task) -> TaskOutline<'_> {

@@ -4,6 +4,7 @@ use super::time::TaskTime;
 use super::{PlanInput, PlanRunner, PlannedStep, RunnerError};
 use crate::plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
+use millrace_model::Clock;
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::sandbox::{self, Destination, Purpose, Runner};
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY};
@@ -24,6 +25,8 @@ pub struct RunnerOptions {
     pub caller: Option<Arc<CallerIdentity>>,
     /// Whether records advance the stream time. Otherwise only the end of the input does.
     pub follows: bool,
+    /// The broker's clock. With it, times in the future advance nothing.
+    pub clock: Option<Arc<dyn Clock>>,
     /// Whether the first faulty record ends the query.
     pub halts: bool,
     /// Maximum number of bytes of each state.
@@ -78,8 +81,21 @@ impl PlanRunner {
             }
         }
         let tables = tables.into_values().collect();
-        let RunnerOptions { follows, halts, caller, .. } = options.clone();
-        Ok(Self { runner, steps, caller, tasks, inputs, tables, follows, halts, phase: 0, ended: 0, halted: None })
+        let RunnerOptions { follows, clock, halts, caller, .. } = options.clone();
+        Ok(Self {
+            runner,
+            steps,
+            caller,
+            tasks,
+            inputs,
+            tables,
+            clock,
+            follows,
+            halts,
+            phase: 0,
+            ended: 0,
+            halted: None,
+        })
     }
 }
 
