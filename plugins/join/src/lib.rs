@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A record that is not late finds all its partners that came before it, however far it is ahead of the stream time. An entry expires more
-//!   than `within` after its record, so the broker hides it only from records that are too far away.
+//!   than `within` after its record, so the broker hides it only from records that are too far away. An inner join without `grace` holds it
+//!   for the last time of a partner instead, and a record is late only behind the floor.
 //! - A record is written as unmatched only when all its possible partners would be late.
 //!
 //! The state has these entries. Numbers are big-endian, and `NUMBER` counts the records of a side with the same key and time.
@@ -10,10 +11,12 @@
 //! | key | value |
 //! |---|---|
 //! | `SIDE LENGTH KEY TIME NUMBER` | the value of a record, while it can get partners |
+//! | `h` | without `grace`, a [`holding::Holding`] |
 //! | `n SIDE LENGTH KEY TIME` | the last `NUMBER`, if that is not 0 |
 //! | `t` | the types of the results, if an input is typed |
 //! | `u TIME SIDE NUMBER KEY` | the value of a record that is a result unless it gets a partner. It does not expire |
 
+mod holding;
 #[cfg(test)]
 mod tests;
 
@@ -37,8 +40,7 @@ struct Written {
     #[serde(default)]
     kind: JoinKind,
     within: Option<Period>,
-    #[serde(default)]
-    grace: Period,
+    grace: Option<Period>,
     left: Option<String>,
     right: Option<String>,
 }
@@ -49,6 +51,8 @@ struct Config {
     kind: JoinKind,
     within: i64,
     grace: i64,
+    /// Whether only a full state frees records, which is so for an inner join without `grace`.
+    has_floor: bool,
     sides: Sides,
 }
 
@@ -66,10 +70,11 @@ impl TryFrom<Written> for Config {
             "a join of streams needs an interval, or it would keep every record for ever; \
              set one such as within = \"1m\", or use join-tables for the latest value of each key",
         )?;
-        let [within, grace] = [within, grace].map(Duration::from);
+        let has_floor = kind == JoinKind::Inner && grace.is_none();
+        let [within, grace] = [within, grace.unwrap_or_default()].map(Duration::from);
         inputs::declare_any_order();
         inputs::declare_delay(if kind == JoinKind::Inner { grace } else { within + grace });
-        Ok(Self { kind, within: within.as_millis() as i64, grace: grace.as_millis() as i64, sides })
+        Ok(Self { kind, within: within.as_millis() as i64, grace: grace.as_millis() as i64, has_floor, sides })
     }
 }
 
@@ -78,10 +83,21 @@ impl Config {
     const fn closes_at(&self, time: i64) -> i64 {
         time + self.within + self.grace + 1
     }
+
+    /// Stores an entry that only the partners of a record with this timestamp need.
+    fn keep(&self, state: &mut State, name: &[u8], value: &[u8], time: i64) {
+        if self.has_floor {
+            state.hold(name, value, time + self.within);
+        } else {
+            state.keep_until(name, value, self.closes_at(time));
+        }
+    }
 }
 
-fn describe() -> Description {
-    let settings = [("kind", Some("inner")), ("within", None), ("grace", Some("0s"))];
+fn describe(config: &Config) -> Description {
+    // An unmatched record cannot be taken back, so the grace period of such a join has no default.
+    let grace = (config.kind == JoinKind::Inner).then_some("0s");
+    let settings = [("kind", Some("inner")), ("within", None), ("grace", grace)];
     let consequence = "has stored its records for the old `kind`, `within` and `grace`, so it may miss their pairs, or be wrong \
                        about which of them are unmatched";
     Description::new(&[Property::IgnoresOrder]).with_state_rule(&settings, consequence)
@@ -93,14 +109,15 @@ fn help() -> Help {
     Help::new("Pairs the records of two topics by key and time.", include_str!("../config.schema.json"), example)
 }
 
-#[millrace::aggregate(wake = write_unmatched, describe = describe(), help = help())]
+#[millrace::aggregate(wake = wake, describe = describe(config), help = help())]
 fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let (side, time) = (config.sides.of(record)?, record.timestamp());
     let Some(value) = value_of(record)?.map(|value| value.text) else { return Ok(Vec::new()) };
     if !(0..=LARGEST).contains(&time) {
         return Err(format!("the timestamp {time} is in no interval"));
     }
-    if time + config.grace < state.time() {
+    let earliest = if config.has_floor { holding::earliest_time(state)? } else { state.time() - config.grace };
+    if time < earliest {
         state.report_late();
         return Ok(Vec::new());
     }
@@ -110,7 +127,7 @@ fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRe
         return Ok(with_types(Vec::from_iter(alone), state));
     };
     check_size(&[key, value])?;
-    let (other, closes_at) = (side.other(), config.closes_at(time));
+    let other = side.other();
     let mut name = entry_name(other, key, (time - config.within).max(0));
     let end = entry_name(other, key, time + config.within + 1);
     let (mut results, mut matched) = (Vec::new(), Vec::new());
@@ -124,11 +141,11 @@ fn join(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRe
     name[0] = side as u8;
     name.truncate(name.len() - SUFFIX);
     name.extend_from_slice(&time.to_be_bytes());
-    let number = append_number(state, &mut name, closes_at)?;
-    state.keep_until(name, value, closes_at);
+    let number = append_number(state, &mut name, time, config)?;
+    config.keep(state, &name, value, time);
     if results.is_empty() && config.kind.keeps(side) {
         state.put(unmatched_name(time, side, &number, key), value);
-        state.wake_at(closes_at);
+        state.wake_at(config.closes_at(time));
     }
     Ok(with_types(results, state))
 }
@@ -143,7 +160,7 @@ fn unmatched_name(time: i64, side: Side, number: &[u8], key: &[u8]) -> Vec<u8> {
 }
 
 /// Completes the key of a new entry with the next free `NUMBER`, and returns that.
-fn append_number(state: &mut State, name: &mut Vec<u8>, closes_at: i64) -> Result<[u8; 4], String> {
+fn append_number(state: &mut State, name: &mut Vec<u8>, time: i64, config: &Config) -> Result<[u8; 4], String> {
     let without_number = name.len();
     name.extend_from_slice(&[0; 4]);
     if state.get(&name).is_none() {
@@ -153,9 +170,14 @@ fn append_number(state: &mut State, name: &mut Vec<u8>, closes_at: i64) -> Resul
     let counter = [b"n", name.as_slice()].concat();
     let last = state.get(&counter).map_or(Ok([0; 4]), <[u8; 4]>::try_from).map_err(|_| FOREIGN)?;
     let number = (u32::from_be_bytes(last) + 1).to_be_bytes();
-    state.keep_until(counter, number, closes_at);
+    config.keep(state, &counter, &number, time);
     name.extend_from_slice(&number);
     Ok(number)
+}
+
+fn wake(state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
+    holding::adopt_entries(state, config)?;
+    write_unmatched(state, config)
 }
 
 /// Returns the results of the records that can no longer get a partner, and asks for a call when the next one cannot.

@@ -31,7 +31,7 @@ fn add(event: &Event, config: &Config) -> Result<Vec<NewRecord>, String> {
 }
 
 fn advance(time: i64, config: &Config) -> Vec<NewRecord> {
-    advance_time(time, |state| write_unmatched(state, config)).unwrap()
+    advance_time(time, |state| wake(state, config)).unwrap()
 }
 
 fn result(key: Option<&str>, [left, right]: [&str; 2], time: i64) -> NewRecord {
@@ -94,6 +94,46 @@ fn every_interleaving_has_the_results_of_the_model() {
     }
 }
 
+const MINUTE: i64 = 60_000;
+
+#[test]
+fn an_inner_join_without_grace_pairs_every_record_that_is_not_behind_the_floor() {
+    for limit in [usize::MAX, 30] {
+        let config = configured(json!({"within": "20m"}));
+        testing::set_state_limit(limit);
+        let mut bits = 1_u64;
+        let mut found = Vec::new();
+        let mut timely = Vec::new();
+        for number in 0..300 {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            let delay = (bits >> 33) as i64 % 90;
+            let event = event((bits >> 60) as usize % 2, &number.to_string(), (100 + number - delay) * MINUTE);
+            let late_before = late_records();
+            found.extend(add(&event, &config).unwrap());
+            let is_late = late_records() > late_before;
+            assert!(!is_late || event.time < testing::state().floor(), "{event:?}");
+            timely.extend((!is_late).then_some(event));
+        }
+        assert_eq!(sorted(&found), sorted(&model(&timely, "inner", 20 * MINUTE)), "{limit}");
+        assert_eq!(timely.len() < 300, limit == 30, "{} records were in time", timely.len());
+    }
+}
+
+#[test]
+fn entries_that_expire_are_held_from_then_on_and_a_record_whose_partners_have_expired_is_late() {
+    let expiring = configured(json!({"within": "10ms", "grace": "0s"}));
+    add(&event(0, "0", 80), &expiring).unwrap();
+    (0..2500).for_each(|number| drop(add(&event(0, &number.to_string(), 100), &expiring).unwrap()));
+    let holding: Config = from_value(json!({"within": "10ms"})).unwrap();
+    // The broker makes such a call after it has restored a state.
+    testing::state().wake_at(100);
+    advance(100, &holding);
+    advance(5000, &holding);
+    add(&event(0, "2500", 100), &holding).unwrap();
+    assert_eq!((add(&event(1, "1", 105), &holding).unwrap().len(), late_records()), (2501, 0));
+    assert_eq!((add(&event(1, "2", 90), &holding), late_records()), (Ok(vec![]), 1));
+}
+
 #[test]
 fn an_unmatched_record_is_written_when_its_last_partner_would_be_late() {
     let config = configured(json!({"kind": "left", "within": "10ms", "grace": "5ms"}));
@@ -107,7 +147,7 @@ fn an_unmatched_record_is_written_when_its_last_partner_would_be_late() {
 
 #[test]
 fn many_unmatched_records_with_one_key_and_time_are_written_in_several_calls() {
-    let config = configured(json!({"kind": "outer", "within": "0s"}));
+    let config = configured(json!({"kind": "outer", "within": "0s", "grace": "0s"}));
     (0..2500).for_each(|number| assert_eq!(add(&event(1, &number.to_string(), 5), &config), Ok(vec![])));
     let mut calls = 0;
     let found = advance_time(6, |state| write_unmatched(state, &config).inspect(|_| calls += 1)).unwrap();
