@@ -2,11 +2,15 @@
 
 use crate::Planner;
 use crate::bind::Tags;
-use crate::columns::Id;
+use crate::columns::{ColumnInfo, Id};
 use crate::exprs::{integer, used_columns};
 use crate::tree::{Core, LookUp, Node, Op, only_filters};
 use sql_expr::plan::RecordPart;
 use sql_expr::{Expr, Operation, Type};
+
+/// Puts a fingerprint after those of the other columns. Operators break ties by the bytes of a row, and must break them as an
+/// ad hoc query does, whose rows have no identity.
+const SORTS_LAST: usize = usize::MAX << 16;
 
 impl Planner<'_> {
     /// Gives the rows a unique key from their records, unless they have one, or their records do not tell them apart.
@@ -19,7 +23,7 @@ impl Planner<'_> {
             return node.traits.unique_key.clone();
         }
         let mut key = match &mut node.core {
-            Core::Scan(scan) => vec![scan.partition, scan.offset],
+            Core::Scan(scan) => vec![self.last_copy(scan.partition), self.last_copy(scan.offset)],
             Core::Join(join) if only_filters(join.kind) => self.identity(&mut join.left)?,
             // Two rows without a partner can both have only nulls in their keys, unless one has an offset.
             Core::Join(join) if join.preserves() == [true; 2] && join.left.traits.retracts => return None,
@@ -39,6 +43,19 @@ impl Planner<'_> {
         Some(key)
     }
 
+    /// Returns a second column for a part of a record, which comes last in stored rows.
+    fn last_copy(&mut self, part: Id) -> Id {
+        let ColumnInfo { name, ty, fingerprint, source, .. } = self.columns[part].clone();
+        let fingerprint = fingerprint | SORTS_LAST;
+        let is_copy = |id: &Id| self.columns[*id].fingerprint == fingerprint && self.columns[*id].source == source;
+        if let Some(copy) = (0..self.columns.count()).find(is_copy) {
+            return copy;
+        }
+        let copy = self.columns.add(&name, ty, Tags::new(), fingerprint);
+        self.columns[copy].source = source;
+        copy
+    }
+
     /// Adds a column to all branches, with the number of the branch and the identity of the row there.
     fn identity_in_union(&mut self, branches: &mut [Node]) -> Option<Id> {
         let mut values = Vec::new();
@@ -47,7 +64,7 @@ impl Planner<'_> {
             let parts = [integer(number)].into_iter().chain(key.into_iter().map(Expr::Column));
             values.push(Expr::Call(Operation::Array, parts.collect()));
         }
-        let fingerprint = self.columns.fingerprint("_record", &values);
+        let fingerprint = self.columns.fingerprint("_record", &values) | SORTS_LAST;
         let id = self.columns.add("_record", Type::array(Type::BigInt), Tags::new(), fingerprint);
         for (branch, value) in branches.iter_mut().zip(values) {
             branch.ops.push(Op::Compute(id, value));

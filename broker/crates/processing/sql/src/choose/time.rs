@@ -248,15 +248,19 @@ impl Planner<'_> {
                 let spreads = [left.timing.before, left.timing.after, right.timing.before, right.timing.after];
                 if is_left { (left, held, 0) } else { (right, held, spreads.into_iter().fold(reach, capped_sum)) }
             }
-            // The rows of a stream keep their times when a table changes their partners.
+            // The rows get their windows after the join, whose floor follows the time of those.
             Method::WithTable { clock: None } if is_left => {
-                let timing = self.trace(&mut join.left, time)?;
-                let time = join.left.compute(untyped(time.clone()), None, &mut self.columns);
-                join.method = Method::WithTable { clock: Some(Clock { time, timing }) };
+                let timing = self.trace_leniently(&mut join.left, time)?;
+                // A row with a wrong time must not fail here, because it may have no partner.
+                if let Some(lenient) = or_epoch(time) {
+                    let time = join.left.compute(untyped(lenient), None, &mut self.columns);
+                    join.method = Method::WithTable { clock: Some(Clock { time, timing }) };
+                }
                 return Ok(timing);
             }
             // A version has a time of its own, and is joined with rows of any later time.
             Method::AsOf { .. } if !is_left => return Err(JOINED),
+            // The rows of a stream keep their times when a table changes their partners.
             Method::Regular | Method::Ranged { .. } | Method::WithTable { .. } | Method::AsOf { .. }
                 if self.corrects() =>
             {

@@ -85,6 +85,8 @@ struct Lowering<'a> {
     tables: Vec<LookUp>,
     /// Whether several results can have one key, so that their order decides which one a compacted topic keeps.
     keys_may_repeat: bool,
+    /// Whether the steps that it writes must get their rows in the order of time, although the query corrects its results.
+    keeps_order: bool,
     sharing: Sharing,
 }
 
@@ -98,7 +100,9 @@ pub(crate) fn tasks(
 ) -> Result<Vec<Task>, SqlError> {
     let pass = |sharing| {
         let (tasks, counts, tables) = Default::default();
-        let mut lowering = Lowering { request, columns, tasks, counts, tables, keys_may_repeat, sharing };
+        // What an expiry forgets depends on that order.
+        let keeps_order = request.settings.expiry.is_some();
+        let mut lowering = Lowering { request, columns, tasks, counts, tables, keys_may_repeat, keeps_order, sharing };
         for task in lowering.lower_node(node.clone(), &sink.columns, false)? {
             lowering.finish(task, sink, TaskOutput::Results)?;
         }

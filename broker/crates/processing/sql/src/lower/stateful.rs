@@ -242,11 +242,16 @@ impl Lowering<'_> {
             && !matches!(join.right.core, Core::Scan(_));
 
         let left_tasks = self.lower_node(join.left, &left, is_timed)?;
+        let kept_order = self.keeps_order;
+        self.keeps_order |= computes_versions;
         let right_tasks = self.lower_node(join.right, &right, is_timed || computes_versions)?;
         let name = self.next_step_name("join")?;
         let period = self.mini_batch(&stateful, &[], 0, is_timed);
+        let keeps_right_order = std::mem::replace(&mut self.keeps_order, kept_order);
         self.finish_inputs(left_tasks, &left_sink, &name, period)?;
+        self.keeps_order = keeps_right_order;
         self.finish_inputs(right_tasks, &right_sink, &name, period)?;
+        self.keeps_order = kept_order;
 
         let result_columns = if only_filters(join.kind) { left } else { [left, right].concat() };
         let grace = clocks.iter().map(|clock| clock.timing.lag).max().unwrap_or(0);
@@ -275,26 +280,16 @@ impl Lowering<'_> {
         };
         let key_names = if keys.is_empty() { "no key".to_owned() } else { self.columns.names(keys) };
         let (content, bound) = match join.method {
+            Method::Interval { .. } if self.request.corrects() => ("the rows of both sides", StateBound::Floor),
             Method::Interval { clocks: [left, _], lower, upper } => {
                 let bound = match &self.columns[left.time].window {
                     Some(window) if (lower, upper) == (0, 0) => window.description.clone(),
                     _ => format!("an interval of {}", duration_text(upper.max(0) - lower.min(0))),
                 };
-                let content = if self.request.corrects() {
-                    "the rows above the floor"
-                } else {
-                    "the rows that can still get a partner"
-                };
-                (content, StateBound::Window(bound))
+                ("the rows that can still get a partner", StateBound::Window(bound))
             }
-            Method::WithTable { clock: Some(clock) } => {
-                let window = self.columns[clock.time].window.as_ref();
-                let bound = window.map_or_else(|| "the floor".to_owned(), |window| window.description.clone());
-                ("the table, and the left rows above the floor", StateBound::Window(bound))
-            }
-            Method::AsOf { has_floor: true, .. } => {
-                ("the latest version of each key, and the versions and left rows above the floor", StateBound::Size)
-            }
+            Method::WithTable { clock: Some(_) } => ("the whole table, and the left rows", StateBound::Floor),
+            Method::AsOf { has_floor: true, .. } => ("the versions and the left rows", StateBound::Floor),
             Method::AsOf { .. } => ("all versions and all left rows", StateBound::Size),
             Method::Temporal { .. } => {
                 ("the latest versions of each key, and the rows that wait for them", StateBound::Size)

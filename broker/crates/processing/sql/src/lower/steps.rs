@@ -135,6 +135,8 @@ impl Lowering<'_> {
 
         let has_events = matches!(head, Head::Scan(Scan { has_events: true, .. }));
         let has_compacted_events = has_events && matches!(head, Head::Scan(Scan { is_compacted: true, .. }));
+        // A later floor needs the stream time, but no order. A step without state has no order, and passes that time on.
+        let is_only_before_floor = head.has_state() && self.request.corrects() && !self.keeps_order;
         let mut config = StepConfig {
             input: Input::Rows,
             before,
@@ -143,7 +145,7 @@ impl Lowering<'_> {
             output,
             grace: 0,
             expiry: None,
-            any_order: !is_timed,
+            any_order: !is_timed || is_only_before_floor,
             has_events,
             has_compacted_events,
             withholds: false,
