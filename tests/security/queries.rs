@@ -1,6 +1,6 @@
 //! The query of a topic acts with the rights of its owner, and shows its sources to nobody who may not read them.
 
-use crate::site::{Site, files};
+use crate::site::{Site, files, with_removals};
 use serde_json::{Value, json};
 
 const ON_SALARIES: &str = "READ on the topic \"salaries\"";
@@ -71,4 +71,29 @@ fn a_query_repeats_the_pauses_of_an_equal_one_only_if_that_has_the_same_owner() 
     site.apply("admin", &[&query("other")]);
     expect("bob-again", "second after none");
     expect("other", "second after first");
+}
+
+#[test]
+fn late_rows_need_every_topic_that_their_query_has_ever_read() {
+    const LATE: &str = "GET /v1/topics/__late.daily.query/records";
+    let site = Site::start();
+    site.apply("admin", &["[topic]\nname = 'salaries'\npartitions = 1", "[topic]\nname = 'orders'"]);
+    let daily = |source: &str, from: &str| {
+        format!(
+            "[topic]\nname = 'daily'\nconfig = {{ 'retention.ms' = -1 }}\n\
+             query = \"SELECT date_trunc('day', at) AS day, sum(n) AS n FROM {source} GROUP BY 1\"\n\
+             [query]\ngrace = '1s'\nfrom = '{from}'\n[columns]\n{source} = 'at TIMESTAMPTZ, n BIGINT'"
+        )
+    };
+    site.apply("admin", &[&daily("salaries", "beginning")]);
+    site.produce("admin", "salaries", r#"{"n": 1, "at": "2026-01-05T00:00:00Z"}"#, "");
+    site.produce("admin", "salaries", r#"{"n": 987654321, "at": "2026-01-01T00:00:00Z"}"#, "");
+    site.await_problem("records-late", "__late.daily.query");
+    site.ok("admin", "POST /v1/apply", &with_removals(&[&daily("orders", "now")]));
+
+    let others = ["all topic daily", "all topic orders", "all topic __*"];
+    site.grant("bob", &others);
+    assert_eq!(site.ask("bob", LATE, &Value::Null).0, 403);
+    site.grant("bob", &[others[0], others[1], others[2], "read topic salaries"]);
+    assert!(site.ok("bob", LATE, &Value::Null).to_string().contains("987654321"));
 }

@@ -4,6 +4,7 @@ mod arrival;
 mod failover;
 mod faults;
 mod files;
+mod floor;
 mod guesses;
 mod names;
 mod operating;

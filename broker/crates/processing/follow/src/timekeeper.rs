@@ -72,6 +72,8 @@ pub(crate) struct Timekeeper {
     releases: Releases,
     /// What the aggregate has declared.
     pub ordering: ResultOrdering,
+    /// Whether its state is nearly full although it has a floor.
+    pub lacks_room: bool,
     /// The progress, including the open transaction.
     progress: Progress,
     /// The size plus the grace period of the windows in the config of an aggregate.
@@ -117,6 +119,7 @@ impl Timekeeper {
             merge: None,
             releases: Releases::default(),
             ordering: ResultOrdering::default(),
+            lacks_room: false,
             progress: Progress::default(),
             window_lifetime: None,
             stamps_windows: false,
@@ -323,10 +326,14 @@ impl Timekeeper {
 
     /// Returns the time before which the records of a merged topic need not wait any longer.
     pub fn released_before(&self) -> i64 {
+        let current = self.releases.current;
         if self.ignores_time() || self.merge.as_ref().is_some_and(Merge::has_only_future_turns) {
             i64::MAX
+        } else if self.lacks_room && current.time < current.before {
+            // Records that are ahead of the stream time would fill the state before its floor can rise.
+            current.time.saturating_add(1)
         } else {
-            self.releases.current.before
+            current.before
         }
     }
 

@@ -5,6 +5,7 @@
 //! all upstream partitions are idle (`follow/upstream/resting.rs`).
 
 mod distant;
+mod pace;
 mod resting;
 
 use crate::FollowError;
@@ -20,6 +21,7 @@ use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, PartitionId, Timest
 use millrace_plugins::Horizon;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
+use pace::Pace;
 use resting::RestingWatcher;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +78,8 @@ pub(crate) struct UpstreamPartition {
     times_out_soon: bool,
     /// Since when it has had this time.
     time_since: Instant,
+    /// It is there while it has records left.
+    pace: Option<Pace>,
 }
 
 impl UpstreamPartition {
@@ -121,9 +125,12 @@ impl Survey {
         self.partitions.values().map(|partition| partition.quiet_since).max()
     }
 
-    /// Returns the time of the slowest partition that has records left.
+    /// Returns the time of the slowest partition that has a backlog. One that keeps up with a steady load has none, and
+    /// its times may stay days behind those of another.
     pub fn slowest_reader(&self) -> Option<i64> {
-        self.partitions.values().filter(|it| it.activity == Activity::Reading).map(|it| it.progress.time).min()
+        let readers = self.partitions.values().filter(|partition| partition.activity == Activity::Reading);
+        let behind = readers.filter(|partition| partition.pace.is_none_or(|pace| !pace.keeps_up));
+        behind.map(|partition| partition.progress.time).min()
     }
 
     /// Returns the largest timestamp that any partition has written.
@@ -375,6 +382,7 @@ async fn add(
         };
 
         let unchanged = before.filter(|it| (it.last_commit, it.activity) == (last_commit, activity));
+        let unread = offset.zip(end).filter(|_| activity == Activity::Reading);
         let found = UpstreamPartition {
             progress,
             activity,
@@ -385,6 +393,7 @@ async fn add(
             reconnection,
             times_out_soon,
             time_since: before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since),
+            pace: unread.map(|(offset, end)| Pace::after(before.and_then(|before| before.pace), offset, end, now)),
         };
         survey.partitions.insert(key, found);
     }
@@ -412,6 +421,7 @@ pub(crate) mod tests {
                 reconnection: Reconnection::default(),
                 times_out_soon: false,
                 time_since: since,
+                pace: None,
             };
             (("in".into(), "p".into(), PartitionId::new(index)), partition)
         };

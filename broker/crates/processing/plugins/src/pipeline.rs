@@ -79,6 +79,8 @@ pub(super) struct AttachmentState {
     pub(super) table: Option<Arc<Table>>,
     /// What happens to late records.
     pub(super) late: Effect,
+    /// Whether its file chooses the dead-letter topic for them.
+    names_late_topic: bool,
     /// Whether the caller can continue in the middle of a batch.
     pub(super) can_defer: bool,
     /// Whether a run that takes long ends early. Earlier plugins would get the deferred records twice, so only the first one does that.
@@ -121,6 +123,7 @@ impl AttachmentState {
                     .clone()
                     .map(|table| Arc::new(Table::new(table, millrace_shares::Tenant::current()))),
                 late: if drops_late { Effect::Dropped } else { Effect::DeadLettered },
+                names_late_topic: attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late),
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || (attachment.stage == Stage::Fetch && position == 0),
                 is_for_author: false,
@@ -591,6 +594,12 @@ impl BatchRun<'_> {
             let origins = self.stores.origins.as_deref();
             state.report(&self.pipeline.plugins, self.context, origins, refused, count, effect);
         }
+    }
+
+    /// Returns what happens to the late records of an attachment. They are dropped until the automatic topic can exist.
+    pub(super) fn late_effect(&self, state: &AttachmentState) -> Effect {
+        let lacks_topic = self.pipeline.plugins.image().is_some_and(|image| !image.has_late_topics());
+        if lacks_topic && !state.names_late_topic { Effect::Dropped } else { state.late }
     }
 
     /// Decodes a batch into `records`, runs them through the plugins, and encodes a new batch if they have changed.

@@ -531,7 +531,7 @@ impl<'a> AttachmentRun<'a> {
         }
         if is_final && !self.late.is_empty() && !self.is_rejected() {
             let first = self.late.iter().take(KEPT).cloned().collect();
-            tally.reports.push((first, self.late.len() as u64, self.state.late));
+            tally.reports.push((first, self.late.len() as u64, self.batch.late_effect(self.state)));
         }
         // The first pass over the batch has counted its records and bytes.
         if self.faults.pass > 0 {

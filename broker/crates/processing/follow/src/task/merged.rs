@@ -66,6 +66,7 @@ impl Task {
     ) -> Result<Offset, FollowError> {
         let began = Instant::now();
         let offset = loop {
+            work.timekeeper.lacks_room = changelog.is_some_and(|changelog| changelog.state.lacks_room());
             let before = work.timekeeper.released_before();
             let most = self.chunk_records();
             let owes_calls = self.owes_calls(work);

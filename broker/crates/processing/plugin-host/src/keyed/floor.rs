@@ -67,6 +67,12 @@ impl KeyedStore {
         self.lock().floor
     }
 
+    /// Returns true if the state holds entries and is nearly full, because its floor cannot rise far enough.
+    pub fn lacks_room(&self) -> bool {
+        let entries = self.lock();
+        !entries.floor.is_unused() && entries.bytes > entries.limit - entries.limit / 16
+    }
+
     /// Lets the next calls free the entries whose records the sources have deleted. `now` is the time of the broker's clock.
     ///
     /// The time of an entry does not say when its record has arrived, as in an import of old records. So the floor only
@@ -118,10 +124,15 @@ impl Entries {
     /// Removes the earliest held entry if the state is almost full or does not need it, and raises the floor above it.
     /// Returns false if it stays.
     pub(super) fn free_earliest(&mut self) -> bool {
-        let is_almost_full = self.bytes > self.almost_full();
         let Some((time, key)) = self.earliest_freeable() else { return false };
-        let is_outlived = self.floor.outlived_before.is_some_and(|before| time < before);
-        if !is_almost_full && !is_outlived && !self.floor.has_passed(time) {
+        // Work that the guest has left for a call without records belongs to records that can no longer be late.
+        let owes_work = self.event_time.wake_at.is_some_and(|wake_at| wake_at <= self.time);
+        let may_rise = if owes_work {
+            self.bytes > self.limit
+        } else {
+            self.bytes > self.almost_full() || self.floor.outlived_before.is_some_and(|before| time < before)
+        };
+        if !may_rise && !self.floor.has_passed(time) {
             return false;
         }
         self.floor.time = self.floor.time.max(Some(time + 1));
@@ -237,6 +248,21 @@ mod tests {
         drop(entries);
         store.accept();
         assert_eq!((keys(&store), store.floor().time), (Vec::from_iter(5..12), Some(5)));
+    }
+
+    #[test]
+    fn the_floor_waits_for_a_call_that_is_due_until_the_state_is_full() {
+        let store = tiny();
+        store.lock().wake_at(0);
+        for key in 0..=8 {
+            hold_at(&store, key, i64::from(key) * HOUR).unwrap();
+            store.accept();
+            assert_eq!(store.floor().time, (key == 8).then_some(1), "after the key {key}");
+        }
+        assert!(store.lacks_room());
+        store.take_due(0).unwrap();
+        store.accept();
+        assert_eq!((store.floor().time, store.lacks_room()), (Some(HOUR + 1), false));
     }
 
     #[test]

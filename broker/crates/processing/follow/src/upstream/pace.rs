@@ -1,0 +1,53 @@
+//! Tells a backlog from a steady load. Under either, an upstream partition has unread records in every survey.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A partition keeps up if its plugin processes each record within this time.
+const MAX_DELAY: Duration = Duration::from_secs(2);
+
+/// How fast the plugin of a partition with unread records gets through them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pace {
+    /// The end of the log in an earlier survey, and the time of that survey.
+    goal: i64,
+    since: Instant,
+    /// It is false until the plugin has reached a goal in time.
+    pub keeps_up: bool,
+}
+
+impl Pace {
+    /// Returns the pace at a committed offset and an end of the log. `before` is that of the survey before.
+    pub fn after(before: Option<Self>, offset: i64, end: i64, now: Instant) -> Self {
+        let is_in_time = before.is_some_and(|before| now.duration_since(before.since) < MAX_DELAY);
+        match before {
+            Some(before) if offset < before.goal => Self { keeps_up: before.keeps_up && is_in_time, ..before },
+            _ => Self { goal: end, since: now, keeps_up: is_in_time },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether a partition keeps up in surveys with these offsets and ends, one for each second.
+    fn keeps_up(surveys: &[(i64, i64)]) -> Vec<bool> {
+        let start = Instant::now();
+        let mut pace = None;
+        let mut found = Vec::new();
+        for (second, (offset, end)) in (0..).zip(surveys) {
+            let next = Pace::after(pace, *offset, *end, start + Duration::from_secs(second));
+            found.push(next.keeps_up);
+            pace = Some(next);
+        }
+        found
+    }
+
+    #[test]
+    fn a_partition_keeps_up_while_it_soon_reaches_its_former_ends() {
+        assert_eq!(keeps_up(&[(0, 10), (10, 20), (25, 30)]), [false, true, true]);
+        assert_eq!(keeps_up(&[(0, 90), (40, 91), (80, 92), (92, 93)]), [false; 4]);
+        assert_eq!(keeps_up(&[(0, 10), (10, 900), (20, 901), (30, 902)]), [false, true, true, false]);
+    }
+}
