@@ -69,7 +69,7 @@ const MOST_CLOSED: usize = 10_000;
 ///
 /// In a broker, the table must be part of the plugin's config if it has a `zone`, because the broker passes only the rules of those zones.
 ///
-/// `grace` is the time for which a window accepts records after its end; the default is 0. `late` is `"drop"`, the default, or `"reject"`.
+/// `grace` is the time for which a window accepts records after its end. A topic file must state it. `late` is `"drop"`, the default, or `"reject"`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "WindowsConfig")]
 pub struct Windows {

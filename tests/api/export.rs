@@ -35,7 +35,7 @@ outputs = ["out"]
 state = "1MiB"
 partitions = 3
 idle-timeout = "90s"
-config = { window = { tumbling = "1d" } }
+config = { window = { tumbling = "1d", grace = "1m" } }
 [[queue]]
 group = "workers/1"
 from = "90m"

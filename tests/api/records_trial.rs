@@ -164,7 +164,7 @@ fn a_trial_passes_results_from_step_to_step_and_closes_windows_at_the_end() {
     [r#"{"user":"ada","n":0}"#, r#"{"user":"ada","n":1}"#].iter().for_each(|text| site.put("orders", text));
     let filter = plugin("filter-fields", "follow", "config = { where = 'n > 0' }");
     let rekey = plugin("set-key", "follow", "config = { field = 'user' }");
-    let count = "outputs = ['eu']\nstate = '1MiB'\nconfig = { window = { tumbling = '1h' } }";
+    let count = "outputs = ['eu']\nstate = '1MiB'\nconfig = { window = { tumbling = '1h', grace = '0s' } }";
     let answer =
         trial(&site, "orders", &format!("{ORDERS}{filter}{rekey}{}", plugin("count-by-window", "follow", count)));
     assert_eq!(outcomes(&results(&answer, 1)), ["not-run", "changed"], "{answer}");

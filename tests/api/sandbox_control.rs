@@ -106,7 +106,7 @@ fn the_clock_closes_windows_in_a_cluster_also_after_a_repartition() {
     let count = |output: &str| {
         format!(
             "[[plugin]]\nuse = \"count-by-window\"\nstage = \"follow\"\noutputs = [\"{output}\"]\nstate = \"1MiB\"\n\
-             idle-timeout = \"1h\"\nconfig = {{ window = {{ tumbling = \"1h\" }} }}\n"
+             idle-timeout = \"1h\"\nconfig = {{ window = {{ tumbling = \"1h\", grace = \"0s\" }} }}\n"
         )
     };
     let by_user = "[[plugin]]\nuse = \"set-key\"\nstage = \"follow\"\nconfig = { field = \"user\" }\n";

@@ -106,6 +106,7 @@ stage = "follow"
 outputs = ["counts"]
 state = "1MiB"
 standby = true
+idle-timeout = "never"
 config = { window = { tumbling = "3s", grace = "100ms" } }
 "#;
 

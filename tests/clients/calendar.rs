@@ -22,7 +22,7 @@ const KEEP: &str = "config = { 'retention.ms' = -1 }\n";
 fn count(output: &str, window: &str) -> String {
     format!(
         "[[plugin]]\nuse = 'count-by-window'\nstage = 'follow'\noutputs = ['{output}']\nstate = '1MiB'\n\
-         limits.time = '10s'\nconfig = {{ window = {{ {window} }} }}\n"
+         limits.time = '10s'\nconfig = {{ window = {{ {window}, grace = '0s' }} }}\n"
     )
 }
 

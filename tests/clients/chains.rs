@@ -90,7 +90,7 @@ fn a_filter_and_a_mask_run_in_sequence_without_a_topic_and_pause_together() {
 fn steps_that_are_added_and_removed_keep_the_state_and_repeat_no_record() {
     let Some(broker) = start() else { return };
     let aggregate = |plugin, keys| step(plugin, &format!("state = '1MiB'\nupstream-idle = '100ms'\n{keys}"));
-    let count = aggregate("count-by-window", "config = { window = { tumbling = '1h' }, updates = true }");
+    let count = aggregate("count-by-window", "config = { window = { tumbling = '1h', grace = '0s' }, updates = true }");
     let join = aggregate("join", "inputs = ['payments']\nconfig = { within = '1h', grace = '1h' }");
     let (key, filter) = (step("set-key", "config.field = 'user'"), step("filter-fields", FILTER));
     let (mask, header) = (step("mask-fields", MASK), step("add-headers", HEADER));
@@ -266,7 +266,7 @@ fn a_join_with_two_outputs_is_refused_at_their_line() {
 fn start_with_counted_join() -> Option<Broker> {
     let broker = start()?;
     let join = step("join", "inputs = ['b']\nstate = '1MiB'\nupstream-idle = '100ms'\nconfig.within = '10s'");
-    let count = step("count-by-window", "state = '1MiB'\nconfig.window.tumbling = '1h'");
+    let count = step("count-by-window", "state = '1MiB'\nconfig.window = { tumbling = '1h', grace = '0s' }");
     apply(&broker, &[("a", &(join + &count + &to("out"))), ("b", ""), ("out", "")]);
     Some(broker)
 }
@@ -335,7 +335,7 @@ fn an_unknown_name_of_a_step_is_refused_with_the_known_ones() {
 fn a_window_after_a_join_closes_when_the_inputs_have_moved_on() {
     let Some(broker) = start() else { return };
     let join = step("join", "inputs = ['payments']\nstate = '1MiB'\nconfig.within = '30s'");
-    let count = step("count-by-window", "state = '1MiB'\nconfig.window.tumbling = '1m'");
+    let count = step("count-by-window", "state = '1MiB'\nconfig.window = { tumbling = '1m', grace = '0s' }");
     apply(&broker, &[("orders", &(join + &count + &to("counts"))), ("payments", ""), ("counts", "")]);
     let records = [("orders", "a", 0), ("payments", "a", 1), ("orders", "b", 9000), ("payments", "c", 9000)];
     send(&broker, &records.map(|(topic, key, second)| (topic, key, second, json!({}))));

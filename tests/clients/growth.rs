@@ -12,7 +12,7 @@ use std::fs;
 const COUNTED: &str = "[topic]\nname = 'clicks'\npartitions = 1\n\
     [[plugin]]\nuse = 'set-key'\nstage = 'follow'\nconfig.field = 'user'\n\
     [[plugin]]\nuse = 'count-by-window'\nstage = 'follow'\noutputs = ['counts']\nstate = '1MiB'\n\
-    partitions = 2\nconfig.window.tumbling = '1m'\n";
+    partitions = 2\nconfig.window = { tumbling = '1m', grace = '0s' }\n";
 
 fn topics(cluster: &Cluster) -> Vec<Value> {
     let dump: Value = serde_json::from_str(&run(cluster, 1, &["metadata", "dump"])).unwrap();

@@ -180,5 +180,8 @@ fn the_cost_of_a_filter_and_map() {
 #[test]
 #[ignore = "a benchmark: .ci/campaign measure jobs"]
 fn the_cost_of_a_count_in_windows() {
-    compare(("count", "use = 'count-by-window'\nstate = '16MiB'\nconfig = { window = { tumbling = '1m' } }"));
+    compare((
+        "count",
+        "use = 'count-by-window'\nstate = '16MiB'\nconfig = { window = { tumbling = '1m', grace = '0s' } }",
+    ));
 }

@@ -34,16 +34,3 @@ fn generated_queries_equal_duckdb_in_any_order_of_arrival() {
     let clusters: &[&str] = if is_gate { &["--one-node"] } else { &["--jobs", "2"] };
     compare("1", extent::variable("MILLRACE_CASES", 18, 120), &[&["--sql"], clusters].concat());
 }
-
-/// `python/pauses/README.md` describes the cases.
-#[needs(python)]
-#[test]
-fn generated_pauses_give_the_same_results_live_and_on_a_backlog() {
-    if skipped_on_kafka("Kafka has no queries") {
-        return;
-    }
-    let cases = extent::variable("MILLRACE_CASES", 8_u32, 80).to_string();
-    let mut command = Command::new(tools::duckdb());
-    command.current_dir(paths::root().join("tests/clients/python")).env("MILLRACE_BIN", millrace());
-    eprintln!("{}", tools::stdout(command.args(["-B", "-m", "pauses", "--cases", &cases])));
-}

@@ -206,7 +206,7 @@ fn a_paused_plugin_holds_the_time_and_late_records_are_counted_shown_and_kept() 
 
 /// Returns a plugin that counts the results of [`count`] for each day, without a grace period.
 fn roll_up(options: &str) -> String {
-    count("days", "days", options).replace("tumbling = '1h', grace = '10m'", "tumbling = '1d'")
+    count("days", "days", options).replace("tumbling = '1h', grace = '10m'", "tumbling = '1d', grace = '0s'")
 }
 
 /// Returns the values of [`roll_up`] for days and their counts.
@@ -235,6 +235,28 @@ fn a_roll_up_behind_a_repartitioned_aggregate_has_each_hour_in_its_day() {
 }
 
 #[test]
+fn a_record_from_the_future_makes_none_late_and_its_open_window_holds_back_no_roll_up() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (broker, first) = (Broker::start(), first_hour() / DAY * DAY);
+    apply(&broker, &[("in", "partitions = 3")]);
+    let ahead = (UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - first) / MINUTE + 30;
+    // The third partition has nothing else.
+    let mut flights = vec![(0, ahead, "end".to_owned()), (2, ahead, "end".to_owned())];
+    flights.extend((0..100).map(|number| (number as i32 % 2, number * 30, "o".to_owned())));
+    produce(&broker.bootstrap(), "in", first, &flights);
+    let never = "idle-timeout = 'never'";
+    let repartitioned = set_key("key", "origin", "") + &count("count", "mixed", never);
+    let source = format!("partitions = 3\n{repartitioned}{}", count("direct", "hours", never));
+    apply(&broker, &[("in", &source), ("mixed", ""), ("hours", &roll_up(never)), ("days", "")]);
+    // Each of the two partitions has a result for each hour.
+    expect_values(&broker, "days", &days(first, &[(0, 48)]));
+    let closed = Vec::from_iter(flights.into_iter().filter(|(_, minute, _)| *minute < 49 * 60));
+    expect_counts(&broker.bootstrap(), "mixed", first, &closed, 1);
+}
+
+#[test]
 fn a_roll_up_waits_for_the_open_window_of_a_quiet_partition() {
     if skipped_on_kafka("it has no plugins") {
         return;
@@ -247,7 +269,7 @@ fn a_roll_up_waits_for_the_open_window_of_a_quiet_partition() {
     // The third partition stays empty, and must not hold the time.
     apply(&broker, &[("in", "partitions = 3")]);
     send(&[(0, 1), (0, 2), (0, 23), (0, 25), (0, 49), (0, 73), (1, 5)]);
-    let source = format!("partitions = 3\n{}", count("count", "hours", ""));
+    let source = format!("partitions = 3\n{}", count("count", "hours", "idle-timeout = 'never'"));
     apply(&broker, &[("in", &source), ("hours", &roll_up("upstream-idle = '100ms'")), ("days", "")]);
     let held = || await_problem(broker.http(), "time-held", "topic hours, plugin days").to_string();
     until(held, |held| held.contains("count in partition 1 of in has open windows"));
@@ -257,7 +279,7 @@ fn a_roll_up_waits_for_the_open_window_of_a_quiet_partition() {
 }
 
 #[test]
-fn an_idle_timeout_closes_the_windows_that_have_ended_by_the_clock() {
+fn an_idle_timeout_closes_the_windows_that_have_ended_by_the_clock_but_not_just_after_a_restart() {
     if skipped_on_kafka("it has no plugins") {
         return;
     }
@@ -266,13 +288,17 @@ fn an_idle_timeout_closes_the_windows_that_have_ended_by_the_clock() {
         let repartitioned = set_key("key", "origin", "") + &count("count", "mixed", options);
         format!("partitions = 2\n{repartitioned}{}", count("direct", "direct", options))
     };
-    apply(&broker, &[("in", &file("")), ("mixed", ""), ("direct", "")]);
-    let flights = [(0, 1, "o".to_owned()), (0, 61, "o".to_owned()), (1, 2, "o".to_owned())];
+    apply(&broker, &[("in", &file("idle-timeout = 'never'")), ("mixed", ""), ("direct", "")]);
+    let mut flights = vec![(0, 1, "o".to_owned()), (0, 61, "o".to_owned()), (1, 2, "o".to_owned())];
     produce(&broker.bootstrap(), "in", first, &flights);
     until(|| done(&broker, &["state", "scan", "in", "--name", "direct"], "").lines().count(), |open| *open == 3);
     broker.kill();
     broker.restart();
     apply(&broker, &[("in", &file("idle-timeout = '500ms'"))]);
+    // This producer is back only after both `idle-timeout` and `upstream-idle`, and its record still counts.
+    std::thread::sleep(Duration::from_secs(3));
+    flights.push((1, 3, "o".to_owned()));
+    produce(&broker.bootstrap(), "in", first, &flights[3..]);
     expect_counts(&broker.bootstrap(), "mixed", first, &flights, 1);
     until(|| read(&broker.bootstrap(), "direct").len(), |found| *found == 3);
 

@@ -271,7 +271,7 @@ fn example(language: &str) -> String {
 /// Runs the example in `plugin test`, and in a broker that closes its window without a further record.
 fn run_example(author: &Author, project: &Path) {
     author.types("millrace plugin build", project);
-    let options = "idle-timeout = '500ms'\nconfig.window.tumbling = '1s'";
+    let options = "idle-timeout = '500ms'\nconfig.window = { tumbling = '1s', grace = '0s' }";
     edit(&project.join("topic.toml"), "config = { seconds = 60 }", options);
     let topic = fs::read_to_string(project.join("topic.toml")).unwrap();
     let lines = Vec::from_iter(topic.lines().filter(|line| !line.starts_with("limits")));
@@ -290,8 +290,8 @@ fn run_example(author: &Author, project: &Path) {
     assert!(shown.ends_with("\tada\t7\n"), "{shown}");
 
     // The first day of 1970 ends in Berlin after 23 hours in UTC.
-    let calendar = "config.window = { calendar = 'day', zone = 'Europe/Berlin' }";
-    edit(&project.join("topic.toml"), "config.window.tumbling = '1s'", calendar);
+    let calendar = "config.window = { calendar = 'day', zone = 'Europe/Berlin', grace = '0s' }";
+    edit(&project.join("topic.toml"), "config.window = { tumbling = '1s', grace = '0s' }", calendar);
     edit(&project.join("test/input.jsonl"), "1000", "82800000");
     edit(&project.join("test/expected.jsonl"), "999", "82799999");
     author.types("millrace plugin test", project);

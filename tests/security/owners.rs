@@ -115,7 +115,7 @@ fn the_state_the_logs_the_refusals_and_a_shadow_of_a_topic_need_the_right_to_rea
     let file = "[topic]\nname = 'orders'\n\
                 [[plugin]]\nuse = 'validate-json'\nstage = 'produce'\nconfig = { schema = { required = ['number'] } }\n\
                 [[plugin]]\nuse = 'count-by-window'\nstage = 'follow'\noutputs = ['counts']\nstate = '1MiB'\n\
-                config = { window = { tumbling = '1h' } }";
+                config = { window = { tumbling = '1h', grace = '0s' } }";
     site.apply("admin", &[file]);
     site.ok("admin", "POST /v1/topics/orders/records?key=private", &json!({"number": 1}));
     assert_eq!(site.ask("admin", "POST /v1/topics/orders/records", &json!({"private": 1})).0, 422);

@@ -50,30 +50,6 @@ fn a_query_needs_its_sources_while_it_runs_and_so_does_everything_that_shows_the
 }
 
 #[test]
-fn a_query_repeats_the_pauses_of_an_equal_one_only_if_that_has_the_same_owner() {
-    let site = Site::start();
-    site.apply("admin", &["[topic]\nname = 'readings'\npartitions = 1"]);
-    site.grant("bob", &["all topic bob-*", "read topic readings"]);
-    let query = |name: &str| {
-        format!(
-            "[topic]\nname = '{name}'\nconfig = {{ 'retention.ms' = -1 }}\n\
-             query = \"SELECT n || ' after ' || lag(n::text, 1, 'none') OVER (ORDER BY at) AS text FROM readings\""
-        )
-    };
-    let expect = |topic: &str, text| site.await_text(&format!("/v1/topics/{topic}/records"), text);
-    site.apply("bob", &[&query("bob-live")]);
-    site.produce("admin", "readings", r#"{"n": "second", "at": "2026-01-01T00:00:00.5Z"}"#, "");
-    expect("bob-live", "second after none");
-    site.produce("admin", "readings", r#"{"n": "first", "at": "2026-01-01T00:00:00.1Z"}"#, "");
-    site.await_problem("records-late", "1 so far");
-
-    site.apply("bob", &[&query("bob-again")]);
-    site.apply("admin", &[&query("other")]);
-    expect("bob-again", "second after none");
-    expect("other", "second after first");
-}
-
-#[test]
 fn late_rows_need_every_topic_that_their_query_has_ever_read() {
     const LATE: &str = "GET /v1/topics/__late.daily.query/records";
     let site = Site::start();

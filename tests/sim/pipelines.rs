@@ -55,7 +55,7 @@ pub fn plugins() -> String {
          on-fault = 'dead-letter'\ndead-letter-topic = '{LETTERS}'"
     );
     let counter = format!(
-        "state = '1MiB'\npartitions = 2\nstandby = true\nupstream-idle = '1h'\n\
+        "state = '1MiB'\npartitions = 2\nstandby = true\nupstream-idle = '1h'\nidle-timeout = 'never'\n\
          config = {{ window = {{ tumbling = '{WINDOW_MS}ms', grace = '{GRACE_MS}ms' }}, updates = true }}"
     );
     [

@@ -25,7 +25,7 @@ fn describe(config: &Config) -> Description {
 }
 
 fn help() -> Help {
-    let example = concat!(r#"state = "64MiB""#, "\n", r#"config = { window = { tumbling = "1m" } }"#);
+    let example = concat!(r#"state = "64MiB""#, "\n", r#"config = { window = { tumbling = "1m", grace = "10s" } }"#);
     Help::new("Counts the records of each key in windows.", include_str!("../config.schema.json"), example)
 }
 

@@ -7,7 +7,7 @@ use millrace_tests::{guests, rest};
 const COPY: &str = "copied-";
 const JSON_VIEW: &str = "kind = 'view'\nof = 'orders'\n[topic.config]\n'millrace.value.format' = 'json'\n";
 const COMPACTED: &str = "partitions = 2\n[topic.config]\n'cleanup.policy' = 'compact'\n";
-const COUNTS: &str = "state = '1MiB'\noutputs = ['out']\nconfig = { window = { tumbling = '1m' } }";
+const COUNTS: &str = "state = '1MiB'\noutputs = ['out']\nconfig = { window = { tumbling = '1m', grace = '0s' } }";
 
 /// A plugin, its stage, and its other keys.
 type Step<'a> = (&'a str, &'a str, &'a str);
@@ -137,7 +137,8 @@ fn a_version_that_begins_to_describe_itself_moves_no_state() {
 
 #[test]
 fn plan_compares_the_results_that_a_copy_declares_with_the_next_plugin_and_the_output() {
-    let counts = ("count-by-window", "follow", "state = '1MiB'\nconfig = { window = { tumbling = '1m' } }");
+    let counts =
+        ("count-by-window", "follow", "state = '1MiB'\nconfig = { window = { tumbling = '1m', grace = '0s' } }");
     let mask = |field| format!("outputs = ['out']\nconfig = {{ fields = ['{field}'] }}");
     let (wrong, right, to_orders) = (mask("total"), mask("count"), COUNTS.replace("'out'", "'orders'"));
     let plain = "partitions = 1\n";

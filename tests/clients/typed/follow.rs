@@ -75,7 +75,7 @@ fn an_aggregate_after_a_new_key_counts_typed_records_into_a_typed_output() {
     register(broker.http(), "counts-value", "AVRO", &crate::schemas::avro_record("Count", &fields));
     let key = register(broker.http(), "counts-key", "AVRO", "\"string\"");
     let by_region = plugin("set-key", "follow", "config = { field = 'region' }");
-    let window = "outputs = ['counts']\nstate = '1MiB'\nidle-timeout = '1s'\nconfig = { window = { tumbling = '1s' } }";
+    let window = "outputs = ['counts']\nstate = '1MiB'\nidle-timeout = '1s'\nconfig = { window = { tumbling = '1s', grace = '0s' } }";
     let orders = format!("{TYPED}{by_region}{}", plugin("count-by-window", "follow", window));
     apply(&broker, &[("orders", &orders), ("counts", &format!("{TYPED}'millrace.key.format' = 'registry'\n"))]);
     let at = |time: i64, region| Record::new(None, Some(&order(1, "a", region)), time);
@@ -178,7 +178,7 @@ fn a_new_key_has_one_form_whatever_the_old_one_was() {
 #[test]
 fn the_fault_policy_applies_to_a_window_that_the_clock_closes() {
     let Some(broker) = start() else { return };
-    let window = "outputs = ['out']\non-fault = 'drop'\nstate = '1MiB'\nidle-timeout = '200ms'\nconfig = { window = { tumbling = '100ms' } }";
+    let window = "outputs = ['out']\non-fault = 'drop'\nstate = '1MiB'\nidle-timeout = '200ms'\nconfig = { window = { tumbling = '100ms', grace = '0s' } }";
     register(broker.http(), "out-value", "AVRO", ORDER);
     apply(&broker, &[("in", &(BYTES.to_owned() + &plugin("count-by-window", "follow", window))), ("out", TYPED)]);
     store(&broker, "in", &[Record::new(Some(b"k"), Some(b"v"), 1000)]);

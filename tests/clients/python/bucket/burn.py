@@ -41,6 +41,7 @@ use = 'count-by-window'
 stage = 'follow'
 outputs = ['counts']
 state = '64MiB'
+idle-timeout = 'never'
 config = { window = { tumbling = '10s', grace = '1d' }, updates = true }
 """
 

@@ -205,3 +205,22 @@ fn a_cluster_with_nodes_of_the_last_release_gets_no_flag() {
     assert!(dedupe.is_built_in());
     assert!(image.apply(2, &Command::RegisterPlugin(Plugin { built_in: true, ..dedupe })).1.is_err());
 }
+
+#[test]
+fn the_upgrade_to_version_14_deletes_the_time_logs_of_a_query_and_keeps_its_build() {
+    let log = format!("__state.in.stream_time_of_{:.16}", ContentHash::of(b"out/t/a1").to_string());
+    let mut query = query();
+    query["time"] = json!({"id": "a1", "grace_ms": 1000});
+    let build = json!({"query": query, "number": 1, "start": "beginning", "paused": false, "twin": "other"});
+    let topics = json!([
+        {"id": TOPIC, "name": "out", "partitions": [], "build": build},
+        {"id": "00000000-0000-0000-0000-000000000002", "name": log, "partitions": []},
+    ]);
+    let stored: Image = serde_json::from_value(json!({"version": 13, "index": 1, "topics": topics})).unwrap();
+    assert_eq!(stored.query_owning(&log).unwrap().name, "out");
+
+    let (upgraded, response) = stored.apply(2, &Command::Upgrade(MetadataVersion::V14));
+    response.unwrap();
+    let build = upgraded.topic("out").unwrap().build.as_ref().unwrap();
+    assert!(upgraded.topic(&log).is_none() && build.query.time.is_none() && build.number == 1);
+}

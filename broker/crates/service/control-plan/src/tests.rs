@@ -235,7 +235,10 @@ fn a_sequence_a_merge_and_a_shared_dead_letter_topic_get_no_warning() {
 
 /// Returns a count-by-window with this content of its table `window`.
 fn count(window: &str) -> String {
-    follower("count-by-window", &format!("outputs = ['out']\nstate = '1MiB'\nconfig.window = {{ {window} }}"))
+    follower(
+        "count-by-window",
+        &format!("outputs = ['out']\nstate = '1MiB'\nconfig.window = {{ {window}, grace = '0s' }}"),
+    )
 }
 
 fn dedupe(keys: &str) -> String {
@@ -279,11 +282,33 @@ fn a_state_that_no_longer_fits_gets_a_warning() {
 }
 
 #[test]
+fn only_a_plugin_that_already_runs_without_grace_may_have_windows_without_it() {
+    let stated = count("tumbling = '1h'");
+    let unstated = stated.replace(", grace = '0s'", "");
+    let plan = |image: &Image, plugins: &str| {
+        plan_of(image, &[("in", &(topic("in", &[]) + plugins)), ("out", &topic("out", &[]))])
+            .map_err(|all| all.to_string())
+    };
+    let running = cluster_with(&[&stated]);
+    for image in [&cluster(), &running] {
+        let error = plan(image, &unstated).err().unwrap();
+        assert!(error.contains("cannot correct") && error.contains("add grace = \"1m\" to config.window"), "{error}");
+    }
+
+    let source = running.topic("in").unwrap();
+    let mut attachments = source.attachments.clone();
+    attachments[0].config = r#"{"window":{"tumbling":"1h"}}"#.to_owned();
+    let stored = after(&running, &Command::SetAttachments { topic: source.id, attachments });
+    assert!(plan(&stored, &unstated.replace("1MiB", "2MiB")).is_ok());
+    assert!(plan(&stored, &unstated.replace("state =", "name = 'second'\nstate =")).is_err());
+}
+
+#[test]
 fn a_change_that_keeps_the_state_gets_no_warning() {
     let (hourly, key) = (count("tumbling = '1h'"), follower("set-key", ""));
     let mask = follower("mask-fields", "outputs = ['other']");
     for (old, new) in [
-        (hourly.clone(), count("tumbling = '60m', grace = '1m'")),
+        (hourly.clone(), count("tumbling = '60m'").replace("'0s'", "'1m'")),
         (hourly.clone(), count("hopping = '1h', every = '1h'")),
         (hourly.clone(), hourly.replace("1MiB", "2MiB").replace("'out'", "'other'")),
         (count("session = '1h'"), count("session = '2h'")),

@@ -175,7 +175,7 @@ fn windows_that_span_the_midnight_of_their_roll_up_get_a_warning() {
         ("2h", "Europe/Athens", true),
         ("30m", "Australia/Lord_Howe", false),
     ] {
-        let first = format!("name = 'first'\nstate = '1MiB'\nconfig.window.tumbling = '{size}'");
+        let first = format!("name = 'first'\nstate = '1MiB'\nconfig.window = {{ tumbling = '{size}', grace = '0s' }}");
         let plugins = follower("count-by-window", &first) + &count(&format!("calendar = 'day', zone = '{zone}'"));
         let (image, found) = applied(&cluster_with(&[]), &plugins);
         assert_eq!(found.contains("first of in has windows that span midnight"), spans, "{size} {zone}: {found}");
