@@ -183,6 +183,11 @@ fn windows_without_a_grace_period_have_their_golden_plans() {
 }
 
 #[test]
+fn joins_without_a_grace_period_have_their_golden_plans() {
+    check_golden("joins.txt", true);
+}
+
+#[test]
 fn wrong_queries_have_their_golden_errors() {
     check_golden("errors.txt", false);
 }

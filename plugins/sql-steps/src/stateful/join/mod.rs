@@ -2,6 +2,8 @@
 
 mod interval;
 mod regular;
+#[cfg(test)]
+mod tests;
 mod times;
 
 use super::entries::Waiting;
