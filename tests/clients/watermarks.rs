@@ -5,6 +5,7 @@ use crate::commands::{done, run};
 use crate::problems::await_problem;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::delay;
 use millrace_tests::guests::guest;
 use millrace_tests::librdkafka::config;
 use millrace_tests::network::Network;
@@ -296,7 +297,7 @@ fn an_idle_timeout_closes_the_windows_that_have_ended_by_the_clock_but_not_just_
     broker.restart();
     apply(&broker, &[("in", &file("idle-timeout = '500ms'"))]);
     // This producer is back only after both `idle-timeout` and `upstream-idle`, and its record still counts.
-    std::thread::sleep(Duration::from_secs(3));
+    delay::past_timer(Duration::from_secs(3));
     flights.push((1, 3, "o".to_owned()));
     produce(&broker.bootstrap(), "in", first, &flights[3..]);
     expect_counts(&broker.bootstrap(), "mixed", first, &flights, 1);

@@ -128,7 +128,7 @@ impl Context<'_> {
         let Some(column) = window_end else {
             // The timestamp of an update says nothing about its order, and no step may miss a retraction.
             let is_timely = retracts || !self.has_missed_group(key)?;
-            return self.note_row(is_timely).then(|| self.group(key, self.state.record_time())).transpose();
+            return self.note_row(is_timely).then(|| self.group(key, self.time_of_arrival())).transpose();
         };
         let end = rows::millis(&key[column])?;
         if !self.admits(end) {
@@ -144,9 +144,17 @@ impl Context<'_> {
         waiting(END_OF_INPUT, key)
     }
 
+    /// Returns the time from which the expiry of the record's rows counts. A record can be ahead of the stream time because
+    /// another partition is slow. One that is a year ahead has a wrong time instead, which must not make its group expire.
+    pub(super) fn time_of_arrival(&self) -> i64 {
+        let time = self.state.time();
+        let own = self.state.record_time();
+        if time > 0 && own - time > 365 * DAY { time } else { own }
+    }
+
     /// Returns true if the record may belong to a group that has expired. It would replace the total by that of itself.
     fn has_missed_group(&self, key: &[Value]) -> Outcome<bool> {
-        let now = self.state.record_time();
+        let now = self.time_of_arrival();
         let Some(expiry) = self.step.expiry.filter(|_| self.timestamp < now) else { return Ok(false) };
         let name = rows::key_bytes(&[LAST_ROW], key);
         let last = match self.number(&name)?.filter(|last| *last != LONG_AGO) {

@@ -102,7 +102,7 @@ pub struct Remember {
 impl StatefulOperator for Remember {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
         for run in entries::runs(&delta.changes, self.keys) {
-            let head = context.group(&run[0].row[..self.keys], context.state.record_time())?;
+            let head = context.group(&run[0].row[..self.keys], context.time_of_arrival())?;
             let mut list = context.list(&head)?;
             for change in run {
                 if change.is_insertion {
@@ -128,7 +128,7 @@ pub struct Upsert {
 impl StatefulOperator for Upsert {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
         for run in entries::runs(&delta.changes, self.keys) {
-            let head = context.group(&run[0].row[..self.keys], context.state.record_time())?;
+            let head = context.group(&run[0].row[..self.keys], context.time_of_arrival())?;
             let (earlier, mut latest) = (EarlierRows::of(&head), context.state.get(&head));
             match &latest {
                 Some(old) => context.emit(rows::read_row(&mut &**old)?, false),
@@ -201,7 +201,7 @@ impl StatefulOperator for Identify {
     fn process(&self, _: &Record, delta: Delta, context: &mut Context) -> Outcome {
         for mut change in delta.changes {
             let hash: [u8; 16] = rows::take(&mut &Sha256::digest(rows::row_bytes(&change.row))[..])?;
-            let head = context.group(&[Value::bytes(&hash)], context.state.record_time())?;
+            let head = context.group(&[Value::bytes(&hash)], context.time_of_arrival())?;
             let count = context.count(&head, change.weight())?;
             // The count of an expired row is lost, but it had at least the number 1.
             let number = if change.is_insertion { count } else { count.max(0) + 1 };

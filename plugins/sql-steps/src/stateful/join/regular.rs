@@ -91,7 +91,7 @@ impl Joiner {
         context: &mut Context,
     ) -> Outcome {
         let expiry = context.step.expiry.filter(|_| self.join.lasting_side != Some(side));
-        let expires = expiry.map_or(NEVER, |expiry| context.state.record_time().saturating_add(expiry));
+        let expires = expiry.map_or(NEVER, |expiry| context.time_of_arrival().saturating_add(expiry));
         let runs = entries::runs(&changes, self.join.keys)
             .flat_map(|run| run.chunk_by(|one, other| self.time(side, &one.row) == self.time(side, &other.row)))
             .flat_map(|run| run.chunks(MOST_ROWS));
