@@ -9,10 +9,12 @@
 //!
 //! The metadata stores these configs as JSON, so they can only gain variants, and fields with defaults.
 
+mod sequences;
 mod stateful;
 
 use crate::json::{Field, Shape};
 use crate::{Direction, Expr};
+pub use sequences::{Sequence, UpdatedSessions};
 use serde::{Deserialize, Serialize};
 pub use stateful::{
     Aggregate, AggregateCall, Bound, Extreme, Frame, Interval, Join, JoinKind, JoinTimes, Over, OverCall, Rank,

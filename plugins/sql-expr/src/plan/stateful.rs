@@ -6,7 +6,7 @@
 
 use crate::Expr;
 use crate::aggregate::AggregateFunction;
-use crate::plan::SortKey;
+use crate::plan::{Sequence, SortKey, UpdatedSessions};
 use serde::{Deserialize, Serialize};
 
 /// An operator with state.
@@ -23,6 +23,8 @@ pub enum Stateful {
     Aggregate(Aggregate),
     /// Session windows.
     Sessions(Sessions),
+    /// Session windows that never close.
+    UpdatedSessions(UpdatedSessions),
     /// A regular join, an interval join or a join of windows.
     Join(Join),
     /// `FOR SYSTEM_TIME AS OF` the time of a row.
@@ -31,6 +33,8 @@ pub enum Stateful {
     Rank(Rank),
     /// Functions of the earlier rows of a key, in the order of time.
     Over(Over),
+    /// Functions of the earlier and the next rows of a key, whose results are corrected.
+    Sequence(Sequence),
     /// Functions of all rows of a key, in any order of columns.
     Sorted(Sorted),
     /// The rows of each window that have its largest or its smallest value.
@@ -64,7 +68,9 @@ impl Stateful {
     pub fn can_fail_later(&self) -> bool {
         let sums = |call: &OverCall| call.aggregate().is_some_and(|call| call.function != AggregateFunction::Count);
         match self {
-            Self::Over(Over { calls, .. }) | Self::Sorted(Sorted { calls, .. }) => calls.iter().any(sums),
+            Self::Over(Over { calls, .. })
+            | Self::Sequence(Sequence { calls, .. })
+            | Self::Sorted(Sorted { calls, .. }) => calls.iter().any(sums),
             Self::Join(join) => join.interval.is_none() && join.condition.as_ref().is_some_and(Expr::can_fail),
             _ => false,
         }
@@ -295,6 +301,9 @@ pub struct Sorted {
     pub retracts: bool,
     /// The key column with the end of a window, as for [`Aggregate`].
     pub window_end: Option<usize>,
+    /// As for [`Aggregate`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<usize>,
     /// As for [`Aggregate`].
     pub waits_for_end: bool,
 }

@@ -14,6 +14,7 @@ mod join;
 mod over;
 mod ranges;
 mod rank;
+mod sequences;
 mod sessions;
 mod sorted;
 mod tables;
@@ -98,8 +99,10 @@ impl StatefulStep {
             Stateful::Identify => Box::new(tables::Identify),
             Stateful::Aggregate(aggregate) => Box::new(aggregate),
             Stateful::Sessions(sessions) => Box::new(sessions),
+            Stateful::UpdatedSessions(sessions) => Box::new(sessions),
             Stateful::Rank(rank) => Box::new(rank),
             Stateful::Over(over) => Box::new(over),
+            Stateful::Sequence(sequence) => Box::new(sequence),
             Stateful::Sorted(sorted) => Box::new(sorted),
             Stateful::Join(join) => Box::new(join::Joiner::new(join)?),
             Stateful::TemporalJoin(join) => match join.corrections {

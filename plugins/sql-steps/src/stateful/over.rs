@@ -102,7 +102,7 @@ fn advance_range(
 }
 
 /// Returns the result of a call for the next row. It reads its part of the head, and appends the new one.
-fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: &mut Vec<u8>) -> Outcome<Value> {
+pub fn advance(call: &OverCall, row: &[Value], stored: Option<&mut &[u8]>, updated: &mut Vec<u8>) -> Outcome<Value> {
     match call {
         OverCall::RowNumber => {
             let number = stored.map_or(Ok(0), rows::read_number)? + 1;

@@ -4,6 +4,7 @@
 //! of them. A change computes the results before and after it, and yields those that differ.
 
 use super::entries::{self, MEMBER, Waiting};
+use super::windows::WindowedRows;
 use super::{Context, StatefulOperator, frames, rank};
 use crate::Outcome;
 use crate::input::Delta;
@@ -13,6 +14,10 @@ use sql_expr::plan::{OverCall, Sorted};
 
 impl StatefulOperator for Sorted {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
+        if let Some(end) = self.held_by {
+            let rows = WindowedRows { keys: self.keys, end, retracts: self.retracts };
+            return rows.update(delta.changes, context, &|head, run, context| update(self, head, run, context));
+        }
         entries::sort_by_window(&mut delta.changes, self.window_end);
         for run in entries::runs(&delta.changes, self.keys) {
             let key = &run[0].row[..self.keys];

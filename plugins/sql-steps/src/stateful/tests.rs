@@ -462,7 +462,16 @@ fn the_pairs_of_a_wide_row_take_several_calls() {
 fn by_rank(limit: Option<usize>, waits_for_end: bool) -> Stateful {
     let order = vec![SortKey { column: 1, is_descending: true, nulls_first: false }];
     let calls = vec![OverCall::Rank];
-    Stateful::Sorted(Sorted { keys: 1, order, calls, limit, retracts: false, window_end: None, waits_for_end })
+    Stateful::Sorted(Sorted {
+        keys: 1,
+        order,
+        calls,
+        limit,
+        retracts: false,
+        window_end: None,
+        held_by: None,
+        waits_for_end,
+    })
 }
 
 #[test]

@@ -188,6 +188,11 @@ fn joins_without_a_grace_period_have_their_golden_plans() {
 }
 
 #[test]
+fn sessions_and_functions_with_over_without_a_grace_period_have_their_golden_plans() {
+    check_golden("sequences.txt", true);
+}
+
+#[test]
 fn wrong_queries_have_their_golden_errors() {
     check_golden("errors.txt", false);
 }

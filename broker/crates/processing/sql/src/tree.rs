@@ -105,6 +105,13 @@ pub(crate) enum KeyedKind {
         calls: Vec<(Id, OverCall)>,
         keeps_first: bool,
     },
+    /// Functions with `OVER` that correct only the rows which a change affects.
+    Sequence {
+        order: Vec<SortKey>,
+        tie_breakers: Vec<Id>,
+        calls: Vec<(Id, OverCall)>,
+        timestamp: Option<Id>,
+    },
     /// With a limit, the only call is a rank, and no row beyond that is needed.
     Sorted {
         order: Vec<SortKey>,
@@ -416,6 +423,16 @@ impl Core {
     }
 }
 
+impl Keyed {
+    /// Returns the time column that it reads. Sessions have one even without a clock.
+    pub fn time(&self) -> Option<Id> {
+        match &self.kind {
+            KeyedKind::Sessions(window, _) => Some(window.time),
+            _ => self.clock.map(|clock| clock.time),
+        }
+    }
+}
+
 impl KeyedKind {
     /// Returns the columns that it appends.
     pub fn results(&self) -> Vec<Id> {
@@ -424,7 +441,9 @@ impl KeyedKind {
             Self::Sessions(window, calls) => {
                 [window.start, window.end].into_iter().chain(calls.iter().flatten().map(|(id, _)| *id)).collect()
             }
-            Self::Over { calls, .. } | Self::Sorted { calls, .. } => calls.iter().map(|(id, _)| *id).collect(),
+            Self::Over { calls, .. } | Self::Sequence { calls, .. } | Self::Sorted { calls, .. } => {
+                calls.iter().map(|(id, _)| *id).collect()
+            }
             Self::Rank { number: id, .. } | Self::Identify(id) => vec![*id],
             Self::Extreme(_) | Self::Collect | Self::Upsert | Self::Remember(_) => Vec::new(),
         }

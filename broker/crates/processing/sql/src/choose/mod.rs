@@ -10,6 +10,7 @@ mod identity;
 mod interval;
 mod join;
 mod over;
+mod sequence;
 mod sessions;
 mod sorted;
 mod time;
@@ -20,7 +21,6 @@ use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
 pub(crate) use extreme::replace_joins_with_extremes;
 use millrace_model::IntoOrdered as _;
-use sessions::fuse_with_sessions;
 use sql_expr::aggregate::AggregateFunction;
 use sql_expr::plan::{OverCall, SortKey};
 use sql_expr::{Comparison, Expr, Type, Value};
@@ -111,12 +111,14 @@ impl Planner<'_> {
                     Some((_, OverCall::Lag { .. })) => {
                         "a row can get a closer partner; for streams, use FOR SYSTEM_TIME AS OF"
                     }
+                    _ if self.corrects() && limit.is_none() => return self.choose_sequence(keyed, order, calls),
                     _ => "it has no limit such as QUALIFY rank <= 10",
                 };
                 return self.choose_sorted(keyed, (order, calls, limit), reason);
             }
             KeyedKind::Sessions(window, _) => return self.choose_sessions(keyed, &window),
-            KeyedKind::Extreme(_)
+            KeyedKind::Sequence { .. }
+            | KeyedKind::Extreme(_)
             | KeyedKind::Collect
             | KeyedKind::Upsert
             | KeyedKind::Remember(_)
@@ -159,10 +161,10 @@ impl Planner<'_> {
             self.warn(keyed.span, message.to_owned());
         }
         self.close_by_window(&mut keyed);
-        let traits = self.traits_by_key(&keyed, key);
-        if fuse_with_sessions(&mut keyed) {
-            return Node { traits, ..keyed.input };
+        if let Some(key) = self.fuse_with_sessions(&mut keyed, &key) {
+            return Node { traits: self.traits_by_key(&keyed, key), ..keyed.input };
         }
+        let traits = self.traits_by_key(&keyed, key);
         // A sketch cannot take a row back, so the distinct values of updated rows are counted exactly.
         if let KeyedKind::Aggregate(calls) = &mut keyed.kind
             && keyed.input.traits.retracts

@@ -15,6 +15,9 @@ impl Planner<'_> {
         mut order: Vec<SortKey>,
         calls: Vec<(Id, OverCall)>,
     ) -> Result<Node, SqlError> {
+        if self.corrects() {
+            return self.choose_sequence(keyed, order, calls);
+        }
         let is_rank = matches!(keyed.kind, KeyedKind::Rank { .. });
         let obstacle = self.obstacle_to_running(&keyed.input, &order, &calls);
         let Some(first) = order.first().copied().filter(|_| obstacle.is_none()) else {
@@ -27,11 +30,7 @@ impl Planner<'_> {
             Ok(clock) => keyed.clock = Some(clock),
             Err(reason) => return self.choose_sorted(keyed, (order, calls, None), reason),
         }
-        if is_rank && self.columns[first.column].ty == Type::Any {
-            let name = &self.columns[first.column].name;
-            let advice = "add a limit such as QUALIFY rn <= 10, or cast it";
-            self.warn(keyed.span, format!("ROW_NUMBER without a limit takes `{name}` for a time; {advice}"));
-        }
+        self.warn_of_undeclared_time(&keyed, first);
         // The clock orders the rows by the first key. The other keys only order rows with the same time.
         order.remove(0);
         order.extend(tie_breaker(&keyed.input, first));
@@ -39,5 +38,14 @@ impl Planner<'_> {
         let keeps_first = matches!(keyed.kind, KeyedKind::Rank { limit: Some(1), .. });
         keyed.kind = KeyedKind::Over { order, calls, keeps_first };
         Ok(with_traits(keyed.input.traits.clone(), keyed))
+    }
+
+    /// Warns if a row number takes an undeclared field for a time. Often it is a score, and a limit is missing.
+    pub(super) fn warn_of_undeclared_time(&mut self, keyed: &Keyed, first: SortKey) {
+        if matches!(keyed.kind, KeyedKind::Rank { .. }) && self.columns[first.column].ty == Type::Any {
+            let name = &self.columns[first.column].name;
+            let advice = "add a limit such as QUALIFY rn <= 10, or cast it";
+            self.warn(keyed.span, format!("ROW_NUMBER without a limit takes `{name}` for a time; {advice}"));
+        }
     }
 }

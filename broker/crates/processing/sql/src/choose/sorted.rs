@@ -74,7 +74,7 @@ impl Planner<'_> {
     }
 
     /// Returns true if a column is a time that is moved by a length which no calendar changes.
-    fn is_fixed_shift(&self, input: &Node, column: Id) -> bool {
+    pub(super) fn is_fixed_shift(&self, input: &Node, column: Id) -> bool {
         let value = input.ops.iter().find_map(|op| match op {
             Op::Compute(id, value) if *id == column => shifted(value),
             _ => None,
@@ -100,6 +100,9 @@ impl Planner<'_> {
         }
         self.use_sort_values(&mut keyed.input, &mut order);
         keyed.kind = KeyedKind::Sorted { order, calls, limit };
+        if self.corrects() && keyed.clock.is_some() {
+            return Ok(self.with_corrected_rows(keyed));
+        }
         // If the unique key determines the partition, all changes of a result come from there, and so in order.
         let stays = input.unique_key.as_ref().is_some_and(|unique| self.columns.determines(unique, &keyed.keys));
         let traits = Traits { retracts: keyed.clock.is_none(), is_racy: input.is_racy || !stays, ..input };

@@ -1,17 +1,25 @@
-//! The forms of groups, top-Ns and extremes whose windows never close, for queries that correct their results.
+//! The forms of the operators whose windows never close, for queries that correct their results.
 
-use crate::columns::Columns;
+use crate::columns::{Columns, Id};
 use crate::tree::{Core, Keyed, KeyedKind, Op};
 use sql_expr::aggregate::AggregateFunction;
-use sql_expr::plan::{Aggregate, Extreme, Rank, SortKey, Stateful, UpdatedExtreme};
+use sql_expr::plan::{Aggregate, Extreme, Rank, Sessions, SortKey, Sorted, Stateful, UpdatedExtreme, UpdatedSessions};
 
 /// Turns an operator that waits for the end of its windows into one that holds them under the floor.
-pub(super) fn without_waiting(stateful: Stateful, keyed: &Keyed, columns: &Columns) -> Stateful {
+pub(super) fn without_waiting(stateful: Stateful, keyed: &Keyed, needed: &[Id], columns: &Columns) -> Stateful {
     match stateful {
         Stateful::Aggregate(waiting) => {
             Stateful::Aggregate(Aggregate { window_end: None, held_by: waiting.window_end, ..waiting })
         }
         Stateful::Rank(waiting) => Stateful::Rank(Rank { window_end: None, held_by: waiting.window_end, ..waiting }),
+        Stateful::Sorted(waiting) => {
+            Stateful::Sorted(Sorted { window_end: None, held_by: waiting.window_end, ..waiting })
+        }
+        Stateful::Sessions(Sessions { keys, time, gap, calls }) => {
+            let shows_end = matches!(&keyed.kind, KeyedKind::Sessions(window, _) if needed.contains(&window.end));
+            let has_floor = keyed.clock.is_some();
+            Stateful::UpdatedSessions(UpdatedSessions { keys, time, gap, calls, shows_end, has_floor })
+        }
         Stateful::Extreme(Extreme { keys, order, window_end }) => {
             let retracts = keyed.input.traits.retracts;
             let can_recede = can_recede(keyed, columns);

@@ -23,6 +23,7 @@ impl Lowering<'_> {
             | Stateful::Rank(Rank { window_end, held_by, .. }) => (window_end.is_some(), held_by.is_some()),
             Stateful::Extreme(_) => (true, false),
             Stateful::UpdatedExtreme(_) => (false, true),
+            Stateful::UpdatedSessions(sessions) if sessions.calls.is_some() => (false, true),
             Stateful::Join(Join { interval: None, times: None, condition, .. })
                 if !condition.iter().any(Expr::can_fail) =>
             {

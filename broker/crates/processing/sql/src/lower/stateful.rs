@@ -23,14 +23,15 @@ impl Lowering<'_> {
         let operator_columns = self.prune(&mut keyed, needed);
         let (mut stateful, result_columns) = keyed_operator(&keyed, &operator_columns, needed)?;
         if self.request.corrects() {
-            stateful = without_waiting(stateful, &keyed, self.columns);
+            stateful = without_waiting(stateful, &keyed, needed, self.columns);
         }
 
         // A window that closes is no part of the partition key, so one partition has all windows of a key.
-        let closes_windows = matches!(
-            keyed.kind,
-            KeyedKind::Aggregate(_) | KeyedKind::Rank { .. } | KeyedKind::Sorted { .. } | KeyedKind::Extreme(_)
-        );
+        let closes_windows = match keyed.kind {
+            KeyedKind::Aggregate(_) | KeyedKind::Rank { .. } | KeyedKind::Sorted { .. } | KeyedKind::Extreme(_) => true,
+            KeyedKind::Sequence { .. } => keyed.time().is_some_and(|time| keyed.keys.contains(&time)),
+            _ => false,
+        };
         let window =
             keyed.clock.filter(|_| closes_windows).and_then(|clock| self.columns[clock.time].window.as_deref());
         let mut partition_key = keyed.keys.clone();
@@ -80,9 +81,9 @@ impl Lowering<'_> {
     fn prune(&self, keyed: &mut Keyed, needed: &[Id]) -> Vec<Id> {
         match &mut keyed.kind {
             KeyedKind::Aggregate(calls) | KeyedKind::Sessions(_, Some(calls)) => self.prune_calls(calls, needed),
-            KeyedKind::Over { calls, .. } | KeyedKind::Sorted { calls, limit: None, .. } => {
-                self.prune_calls(calls, needed)
-            }
+            KeyedKind::Over { calls, .. }
+            | KeyedKind::Sequence { calls, .. }
+            | KeyedKind::Sorted { calls, limit: None, .. } => self.prune_calls(calls, needed),
             // A table does not return its key, and the key's order is that of the look-up.
             KeyedKind::Collect => return [&keyed.keys, needed].concat(),
             _ => {}
@@ -90,8 +91,9 @@ impl Lowering<'_> {
         keyed.keys = self.columns.sorted(keyed.keys.iter().copied());
         let results = keyed.kind.results();
         let passed = needed.iter().copied().filter(|id| !results.contains(id));
+        let time = keyed.time();
         let arguments = arguments(&mut keyed.kind).into_iter().map(|id| *id);
-        self.stored_row(&keyed.keys, passed.chain(arguments).chain(keyed.clock.map(|clock| clock.time)))
+        self.stored_row(&keyed.keys, passed.chain(arguments).chain(time))
     }
 
     /// Keeps the calls that are needed, in an order that does not depend on the order of `SELECT`.
@@ -165,6 +167,12 @@ impl Lowering<'_> {
                 ("group", computes, "the distinct values of each group")
             }
             KeyedKind::Aggregate(_) => ("group", computes, "a row for each group"),
+            KeyedKind::Sessions(_, Some(_)) if self.request.corrects() => {
+                ("session", computes, "a row for each session")
+            }
+            KeyedKind::Sessions(_, None) if self.request.corrects() => {
+                ("session", computes, "all rows of the sessions")
+            }
             KeyedKind::Sessions(_, Some(_)) => ("session", computes, "a row for each open session"),
             KeyedKind::Sessions(_, None) => ("session", computes, "all rows of the open sessions"),
             KeyedKind::Rank { limit, .. } => {
@@ -175,6 +183,7 @@ impl Lowering<'_> {
                 ("over", format!("puts {each} in the order of time"), "the rows that wait for earlier ones")
             }
             KeyedKind::Over { .. } => ("over", format!("{computes} in the order of time"), "the last rows of each key"),
+            KeyedKind::Sequence { .. } => ("over", computes, "a summary of each key, and all rows"),
             KeyedKind::Sorted { limit: Some(limit), .. } => {
                 let content = if retracts { "all rows" } else { "the first rows of each key" };
                 ("sort", format!("keeps the rows up to the rank {limit} of {each}"), content)
@@ -193,6 +202,7 @@ impl Lowering<'_> {
         };
         let bound = match (&keyed.kind, window) {
             _ if keyed.clock.is_some() && self.request.corrects() => StateBound::Floor,
+            (KeyedKind::Sessions(..), _) if keyed.clock.is_none() => StateBound::Size,
             (KeyedKind::Sessions(window, _), _) => StateBound::Window(window.description.clone()),
             (_, Some(window)) => StateBound::Window(window.description.clone()),
             (_, None) if expires(keyed) => self.expiry(),
@@ -355,6 +365,10 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
             let of_calls = calls.iter_mut().flat_map(|(_, call)| over_columns(call));
             of_calls.chain(order.iter_mut().map(|key| &mut key.column)).collect()
         }
+        KeyedKind::Sequence { order, tie_breakers, calls, timestamp } => {
+            let of_calls = calls.iter_mut().flat_map(|(_, call)| over_columns(call));
+            of_calls.chain(order.iter_mut().map(|key| &mut key.column)).chain(tie_breakers).chain(timestamp).collect()
+        }
         KeyedKind::Extreme(order) => vec![&mut order.column],
         KeyedKind::Remember(inputs) => inputs.iter_mut().collect(),
         KeyedKind::Sessions(_, None) | KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => Vec::new(),
@@ -365,7 +379,7 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
 pub(crate) fn operator_by_positions(keyed: &Keyed) -> (Option<Stateful>, Vec<Id>) {
     let mut row = keyed.keys.clone();
     row.extend(arguments(&mut keyed.kind.clone()).into_iter().map(|id| *id));
-    row.extend(keyed.clock.map(|clock| clock.time));
+    row.extend(keyed.time());
     (keyed_operator(keyed, &row, &keyed.kind.results()).ok().map(|(operator, _)| operator), row)
 }
 
@@ -378,7 +392,7 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
     replace_by_positions(row, arguments(&mut kind))?;
     let keys = keyed.keys.len();
     let retracts = keyed.input.traits.retracts;
-    let time = keyed.clock.map(|clock| position(row, clock.time)).transpose()?;
+    let time = keyed.time().map(|time| position(row, time)).transpose()?;
     let results = match &kind {
         KeyedKind::Aggregate(_) | KeyedKind::Sessions(_, Some(_)) => [keyed.keys.clone(), kind.results()].concat(),
         KeyedKind::Rank { number, .. } if !needed.contains(number) => row.to_vec(),
@@ -411,6 +425,17 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
             calls: without_ids(calls),
             keeps_first,
         }),
+        KeyedKind::Sequence { order, tie_breakers, calls, timestamp } => Stateful::Sequence(plan::Sequence {
+            keys,
+            order,
+            tie_breakers,
+            calls: without_ids(calls),
+            held_by: time,
+            timestamp,
+            retracts,
+            // The floor frees the keys of a window.
+            can_expire: expires(keyed) && time.is_none_or(|time| time >= keys),
+        }),
         KeyedKind::Sorted { order, calls, limit } => Stateful::Sorted(plan::Sorted {
             keys,
             order,
@@ -418,6 +443,7 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
             limit,
             retracts,
             window_end: time,
+            held_by: None,
             waits_for_end: false,
         }),
         KeyedKind::Extreme(order) => {

@@ -191,6 +191,10 @@ impl Lowering<'_> {
                 // The operators that the config has so far follow the one with state.
                 config.after = std::mem::replace(&mut config.before, head.before);
                 config.input = head.input;
+                // The floor frees the rows of a key, and an expiry its summary.
+                if matches!(&head.stateful, Stateful::Sequence(sequence) if sequence.can_expire) {
+                    config.expiry = self.request.settings.expiry.map(milliseconds);
+                }
                 config.stateful = Some(head.stateful);
                 config.grace = head.grace;
                 if let StateBound::Expiry(expiry) = head.state.bound {
