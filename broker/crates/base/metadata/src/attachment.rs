@@ -312,6 +312,12 @@ pub struct TimeOptions {
     /// Whether it is a step of a query that holds its entries above a floor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_floor: bool,
+    /// Whether a later step of its query has a floor, so that it reads a backlog in the order of time, too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub feeds_floor: bool,
+    /// Whether it writes a table for a join with a floor. The join takes its rows first, whatever their timestamps are.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub precedes_streams: bool,
     /// The time without records after which the windows of a partition are closed, if it is not the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,

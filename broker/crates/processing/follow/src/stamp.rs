@@ -100,6 +100,8 @@ pub(crate) struct Cause {
 pub(crate) enum QueryClock {
     /// A column. A result without a value only has the time of a dropped record, and is not written.
     Column,
+    /// Nothing. All its stamps have the time 0, so its results never wait for the backlog of another writer.
+    First,
     /// The stream time at the cause of a result, or else the result's own time, as far as the stream time has reached it.
     Stream {
         /// The stream time, for results without a record.
@@ -134,6 +136,7 @@ impl Stamper {
         let believed = self.horizon.believed(timestamp);
         if let Some(clock) = self.clock {
             let time = match (clock, cause) {
+                (QueryClock::First, _) => return 0,
                 (QueryClock::Column, _) if !self.is_mixed => believed,
                 (QueryClock::Column, _) => believed.min(cause.map_or(0, |it| it.reached)),
                 (QueryClock::Stream { now, .. }, None) => believed.min(now),

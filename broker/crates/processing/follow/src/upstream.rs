@@ -383,6 +383,13 @@ async fn add(
 
         let unchanged = before.filter(|it| (it.last_commit, it.activity) == (last_commit, activity));
         let unread = offset.zip(end).filter(|_| activity == Activity::Reading);
+        let pace = unread.map(|(offset, end)| match before {
+            Some(before) if before.activity != Activity::Reading => Pace::after_rest(offset, end, now),
+            _ => Pace::after(before.and_then(|before| before.pace), offset, end, now),
+        });
+        // The rows that a table is joined with wait until it is read, because they could be freed before their partners come.
+        let is_filling = feeder.follow.time.precedes_streams && pace.is_some_and(|pace| !pace.keeps_up);
+        let progress = if is_filling { Progress { time: 0, ..progress } } else { progress };
         let found = UpstreamPartition {
             progress,
             activity,
@@ -393,7 +400,7 @@ async fn add(
             reconnection,
             times_out_soon,
             time_since: before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since),
-            pace: unread.map(|(offset, end)| Pace::after(before.and_then(|before| before.pace), offset, end, now)),
+            pace,
         };
         survey.partitions.insert(key, found);
     }

@@ -243,6 +243,8 @@ pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
         keeps_late: late.as_deref() == Some("dead-letter"),
         drops_late: late.as_deref() == Some("drop"),
         has_floor: false,
+        feeds_floor: false,
+        precedes_streams: false,
         idle_timeout_ms,
         upstream_idle_ms: idle("upstream-idle"),
     }

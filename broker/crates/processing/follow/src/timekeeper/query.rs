@@ -17,8 +17,10 @@ pub(super) struct QueryRole {
     pub sets_time: bool,
     /// Whether it writes to the merged topic of another task.
     pub feeds_task: bool,
-    /// Whether its state has a floor.
-    pub has_floor: bool,
+    /// Whether its state has a floor, or that of a later step.
+    pub serves_floor: bool,
+    /// Whether its results have their turns before all others.
+    pub precedes_streams: bool,
 }
 
 impl QueryRole {
@@ -26,7 +28,8 @@ impl QueryRole {
         Some(Self {
             sets_time: chain.main.attachment.query_mark()?.sets_time,
             feeds_task: chain.writes_merged_topic(),
-            has_floor: chain.main.follow.time.has_floor,
+            serves_floor: chain.main.follow.time.has_floor || chain.main.follow.time.feeds_floor,
+            precedes_streams: chain.main.follow.time.precedes_streams,
         })
     }
 
@@ -57,14 +60,16 @@ impl Timekeeper {
     /// A step with a floor reads a backlog in the order of time. The floor follows the slowest partition, so the rows of
     /// one that is read ahead would fill the state.
     pub(super) const fn ignores_time(&self) -> bool {
-        matches!(self.query, Some(QueryRole { has_floor: false, .. }))
+        matches!(self.query, Some(QueryRole { serves_floor: false, .. }))
             && self.ordering.is_any_order
             && self.ordering.delay.is_none()
     }
 
     /// Returns what gives the stamps of the results at an offset their times, if the task belongs to a query.
     pub fn query_clock(&self, offset: Offset, state: Option<&KeyedStore>) -> Option<QueryClock> {
-        Some(match self.query?.sets_time {
+        let role = self.query?;
+        Some(match role.sets_time {
+            _ if role.precedes_streams => QueryClock::First,
             true => QueryClock::Column,
             false => QueryClock::Stream {
                 now: self.time_reached(offset),

@@ -5,6 +5,8 @@ use tokio::time::Instant;
 
 /// A partition keeps up if its plugin processes each record within this time.
 const MAX_DELAY: Duration = Duration::from_secs(2);
+/// A partition that had no records left has no backlog if it has got at most so many.
+const MAX_TRICKLE: i64 = 1000;
 
 /// How fast the plugin of a partition with unread records gets through them.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +19,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
+    /// Returns the pace of a partition that had no records left in the survey before. Among many partitions with a light
+    /// load, each survey finds such a one.
+    pub const fn after_rest(offset: i64, end: i64, now: Instant) -> Self {
+        Self { goal: end, since: now, keeps_up: end - offset <= MAX_TRICKLE }
+    }
+
     /// Returns the pace at a committed offset and an end of the log. `before` is that of the survey before.
     pub fn after(before: Option<Self>, offset: i64, end: i64, now: Instant) -> Self {
         let is_in_time = before.is_some_and(|before| now.duration_since(before.since) < MAX_DELAY);
@@ -42,6 +50,12 @@ mod tests {
             pace = Some(next);
         }
         found
+    }
+
+    #[test]
+    fn a_few_new_records_are_no_backlog() {
+        let found = [5, 50_000].map(|end| Pace::after_rest(0, end, Instant::now()).keeps_up);
+        assert_eq!(found, [true, false]);
     }
 
     #[test]

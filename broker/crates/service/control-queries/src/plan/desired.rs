@@ -1,5 +1,6 @@
 //! Adds planned queries to the desired state of a topic, in the form that the metadata stores.
 
+use crate::plan::backlogs::order_backlog;
 use crate::plan::{Planned, sql_config, unchanged};
 use millrace_api::Upload;
 use millrace_config::Problem;
@@ -47,7 +48,12 @@ pub fn add_queries(
         from: options.map_or(StartAt::Beginning, |options| options.from),
         partitions: options.and_then(|options| options.partitions.as_ref()?.value.try_into().ok()),
         owner: None,
-        tasks: planned.plan.tasks.iter().map(|it| task(it, steps.by_ref().take(it.steps.len()).collect())).collect(),
+        tasks: planned
+            .plan
+            .tasks
+            .iter()
+            .map(|it| task(&planned.plan, it, steps.by_ref().take(it.steps.len()).collect()))
+            .collect(),
         time: None,
         state_id,
     };
@@ -90,7 +96,8 @@ fn step_input(plan: &Plan, step: &Step) -> StepInput {
     }
 }
 
-fn task(task: &Task, steps: Vec<QueryStep>) -> QueryTask {
+fn task(plan: &Plan, task: &Task, mut steps: Vec<QueryStep>) -> QueryTask {
+    order_backlog(plan, task, &mut steps);
     let sets_time = task.steps.iter().filter_map(sql_config).any(|config| {
         config.before.iter().chain(&config.after).any(|operator| matches!(operator, Operator::SetTime(_)))
             || matches!(&config.output, Output::Results(results) if results.timestamp.is_some())

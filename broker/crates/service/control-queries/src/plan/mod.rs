@@ -17,6 +17,7 @@
 
 mod attached;
 mod avro;
+mod backlogs;
 mod checks;
 mod columns;
 mod desired;
