@@ -24,7 +24,7 @@ pub struct QueryInfo {
     /// Whether the earlier rows are still being deleted. It writes no results meanwhile.
     pub clearing: bool,
     /// The time up to which its windows are closed, in milliseconds since 1970. Only the description of a single topic
-    /// has it, for an append-only query with state whose sources the caller may read.
+    /// has it, for an append-only query with a grace period and a state, whose sources the caller may read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_until_ms: Option<i64>,
     /// The principal with whose rights it acts, unless it belongs to the node.

@@ -84,7 +84,7 @@ impl TopicService {
         let (stats, image) = (required(&self.stats)?, self.metadata.image());
         let topic = existing(&image, name)?;
         let mut info = self.guard.visible_topic(caller, &image, topic).ok_or_else(|| unknown_topic(name))?;
-        if let Some(query) = info.query.as_mut().filter(|query| !query.updating) {
+        if let Some(query) = info.query.as_mut().filter(|query| !query.updating && query.grace_ms.is_some()) {
             query.closed_until_ms = self.time_of_results(caller, &image, topic).await;
         }
         let (logs, accounts) = join(stats.logs(&image, &[topic]), stats.accounts()).await;
