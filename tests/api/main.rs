@@ -42,6 +42,7 @@ mod sandbox_faults;
 mod scale;
 mod shown;
 mod sql;
+mod sql_meaning;
 mod sql_names;
 mod sql_reach;
 mod sql_trials;

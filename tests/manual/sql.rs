@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::{expect_generated, expect_listed};
-use millrace_sql::{Catalog, FOREIGN_FUNCTIONS, Place, Program, Request, Settings, Source};
+use millrace_sql::{Catalog, FLINK_MEANINGS, FOREIGN_FUNCTIONS, Place, Program, Request, Settings, Source};
 use sql_expr::functions::{self, ALIASES, Function, SECTIONS};
 use sql_expr::plan::{Operator, Stateful, StepConfig};
 use sql_expr::time::Zone;
@@ -73,7 +73,8 @@ const AGGREGATES: [(&str, &str, &str); 22] = [
     ),
     (
         "approx_percentile",
-        "The value at a constant fraction of the sorted values, from a histogram of bounded size.",
+        "The value at a constant fraction of the sorted values, from a histogram of bounded size. It can also be \
+         written `approx_percentile(0.5 [, error]) WITHIN GROUP (ORDER BY x)`, with an error of 0.008 or more.",
         "approx_percentile(x, 0.5)",
     ),
 ];
@@ -98,6 +99,27 @@ A text that is no time is a fault, where Flink gives null. `timestampadd` of a d
 | Function | Meaning |
 |---|---|
 ";
+const IN_FLINK: &str = "
+## In the dialect of Flink
+
+A query in [syntax that only Flink has](queries.md#differences-from-flink) gets these meanings in place of PostgreSQL's:
+
+| Function | Meaning |
+|---|---|
+";
+/// The description and an example of the functions with a syntax of their own.
+const CONSTRUCTORS: [(&str, &str, &str); 2] = [
+    (
+        "JSON_OBJECT([KEY] name VALUE value, ... [ABSENT ON NULL] [RETURNING TEXT])",
+        "An object. `name: value` means the same. It keeps nulls by default.",
+        "JSON_OBJECT('id' VALUE 7, 'note' VALUE NULL ABSENT ON NULL)",
+    ),
+    (
+        "JSON_ARRAY(value, ... [NULL ON NULL] [RETURNING TEXT])",
+        "An array. It leaves nulls out by default.",
+        "JSON_ARRAY(7, NULL, 'a')",
+    ),
+];
 const HEAD: &str = "| Function | Description | Example |\n|---|---|---|\n";
 
 fn steps(expression: &str) -> Vec<StepConfig> {
@@ -178,6 +200,9 @@ fn the_reference_has_each_function_of_sql_with_the_result_of_an_example() {
             let first = overloads.first().unwrap();
             text += &row(overloads.iter().map(signature), first.description, first.example);
         }
+        for (syntax, description, example) in CONSTRUCTORS.into_iter().filter(|_| title == "JSON") {
+            text += &row([format!("`{syntax}` → jsonb")].into_iter(), description, example);
+        }
     }
     text += "\n## Aggregates\n\nAggregates ignore nulls, and take `DISTINCT` and `FILTER (WHERE ...)`. ";
     text +=
@@ -188,10 +213,12 @@ fn the_reference_has_each_function_of_sql_with_the_result_of_an_example() {
     }
     text += "\n## Other names\n\n| Name | Function |\n|---|---|\n| `json_...` | `jsonb_...` |\n";
     text.extend(ALIASES.map(|(alias, name)| format!("| `{alias}` | `{name}` |\n")));
-    text += FOREIGN;
-    for (name, kinds, meaning) in FOREIGN_FUNCTIONS {
-        let parameters = Vec::from_iter(kinds.iter().map(|kind| kind.name())).join(", ");
-        text += &format!("| `{name}({parameters})` | `{}` |\n", meaning.replace('|', "\\|"));
+    for (head, meanings) in [(FOREIGN, FOREIGN_FUNCTIONS), (IN_FLINK, FLINK_MEANINGS)] {
+        text += head;
+        for (name, kinds, meaning) in meanings {
+            let parameters = Vec::from_iter(kinds.iter().map(|kind| kind.name())).join(", ");
+            text += &format!("| `{name}({parameters})` | `{}` |\n", meaning.replace('|', "\\|"));
+        }
     }
     expect_generated("../sql/functions.md", &text);
 

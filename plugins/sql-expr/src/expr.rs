@@ -70,6 +70,13 @@ pub enum Operation {
     OnlyValue,
     /// The array of `generate_series`, from a start, an end and a step, with the query's zone.
     Series(Option<String>),
+    /// `a.b`, for an `ANY` and a name that may have any letter case.
+    Member,
+    /// The same for a `JSON`, in which JSON's null is a value.
+    JsonMember,
+    /// The `ANY` by which an `ANY` is tested for equality with another one. A string that is the shortest spelling of a number
+    /// or a boolean becomes that, so `"7"` equals 7, and `"007"` equals only itself.
+    MatchValue,
 }
 
 /// How a key of `ORDER BY` sorts.
@@ -254,6 +261,8 @@ impl Expr {
                 !matches!(operands.last(), Some(Self::Constant(Value::Integer(1..))))
             }
             Operation::Arithmetic(..) | Operation::RoundTime(_) | Operation::OnlyValue | Operation::Series(_) => true,
+            // The name can be ambiguous.
+            Operation::Member | Operation::JsonMember => true,
             Operation::Negate(of) => of.is_integer(),
             Operation::Cast(cast) => !cast.is_try && crate::cast::can_fail(&cast.from, &cast.to),
             Operation::Function(id, _) => functions::find(id).is_none_or(|function| function.can_fail),

@@ -103,9 +103,9 @@ pub fn read<'a>(
     json::members(row.text, &mut |name, text| {
         names = names.wrapping_add(rows::hash(name.as_bytes()));
         if is_placeholder(text) {
-            version.lacking.extend(scan.columns_with(name, Lack::Placeholder));
+            version.lacking.extend(scan.columns_with(name, row, Lack::Placeholder));
         } else if may_lack_values && text == b"null" {
-            version.lacking.extend(scan.columns_with(name, Lack::Null));
+            version.lacking.extend(scan.columns_with(name, row, Lack::Null));
         }
     })?;
     let has_placeholder = version.lacking.iter().any(|it| !it.kind.is_null());
@@ -184,7 +184,7 @@ impl EventColumns {
         }
         let report = |paths: &SeenPaths| paths.report(|line| millrace::log(Level::Trace, line));
         for name in scan.field_names() {
-            if row.field(name).is_some() {
+            if row.field(name).is_some() || json::other_spelling(row.text, name).is_ok_and(|found| found.is_some()) {
                 self.present.insert(name.to_owned());
                 self.lost.remove(name).inspect(|paths| paths.note(0)).inspect(report);
             } else if self.present.remove(name) {

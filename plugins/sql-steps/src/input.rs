@@ -9,7 +9,7 @@ use crate::versions::{Lack, Lacking};
 use crate::{Outcome, results};
 use json_scan::unavailable::is_meant;
 use millrace::{Caller, Reads, Record};
-use sql_expr::json::{self, Reader, Shape};
+use sql_expr::json::{self, Field, Reader, Shape};
 use sql_expr::plan::{Encoding, Input, RecordPart, StepConfig};
 use sql_expr::{Text, Type, Value};
 use std::cell::RefCell;
@@ -122,7 +122,7 @@ pub struct Scan {
     pub event_columns: RefCell<EventColumns>,
     fields: Option<Reader>,
     /// The column of each field.
-    names: Vec<(usize, String)>,
+    names: Vec<(usize, Field)>,
     others: Vec<(usize, RecordPart)>,
     undeclared: UndeclaredNames,
     placeholders: Placeholders,
@@ -141,8 +141,8 @@ impl Scan {
             }
         }
         let undeclared =
-            UndeclaredNames::new((&fields, parts.len()), &config.before, results::excepted(&config.output));
-        let names = fields.iter().map(|(column, field)| (*column, field.name.clone())).collect();
+            UndeclaredNames::new((&fields, parts.len()), &config.before, &results::excepted(&config.output));
+        let names = fields.clone();
         let fields = (!fields.is_empty()).then(|| Reader::new(fields));
         let placeholders = Placeholders::new(config);
         let (StepConfig { has_events, has_compacted_events, .. }, width) = (config, parts.len());
@@ -162,12 +162,14 @@ impl Scan {
     }
 
     pub fn field_names(&self) -> impl Iterator<Item = &str> {
-        self.names.iter().map(|(_, name)| name.as_str())
+        self.names.iter().map(|(_, field)| field.name.as_str())
     }
 
-    /// Returns the columns that lack a value if a field does.
-    pub fn columns_with(&self, field: &str, kind: Lack) -> impl Iterator<Item = Lacking> {
-        let own = self.names.iter().filter(move |(_, name)| name == field);
+    /// Returns the columns that lack a value if the field `name` of an object does.
+    pub fn columns_with(&self, name: &str, object: json_scan::Json<'_>, kind: Lack) -> impl Iterator<Item = Lacking> {
+        let own = self.names.iter().filter(move |(_, field)| {
+            field.name == name || field.may_be_spelled(name.as_bytes()) && object.field(&field.name).is_none()
+        });
         let in_fields = if kind == Lack::Null { Lack::NullInFields } else { Lack::InFields };
         let whole = self.others.iter().filter(|(_, part)| matches!(part, RecordPart::Value(_)));
         let whole = whole.map(move |(column, _)| Lacking { column: *column, kind: in_fields });

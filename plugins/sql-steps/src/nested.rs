@@ -21,9 +21,9 @@ pub fn narrow(input: &mut Input, operators: &mut [Operator], mut is_row_used: bo
     }
     for (column, part) in parts.iter_mut().enumerate().filter(|_| !is_row_used) {
         if let RecordPart::Field(field) = part
-            && field.shape == Shape::Plain(Type::Any)
+            && *field.shape.of_value() == Shape::Plain(Type::Any)
         {
-            field.shape = narrowed(column, &mut readers);
+            field.shape = in_any_case_if(field.shape.has_any_case(), narrowed(column, &mut readers));
         }
     }
 }
@@ -36,8 +36,13 @@ fn narrowed(column: usize, readers: &mut [&mut Expr]) -> Shape {
     let Some(name) = name.filter(|_| uses.iter().all(|other| *other == uses[0])) else {
         return Shape::Plain(Type::Any);
     };
+    let has_any_case = matches!(*uses[0], Expr::Call(Operation::Member, _));
     uses.into_iter().for_each(|expr| *expr = Expr::Column(column));
-    Shape::Member(name, Box::new(narrowed(column, readers)))
+    Shape::Member(name, Box::new(in_any_case_if(has_any_case, narrowed(column, readers))))
+}
+
+fn in_any_case_if(has_any_case: bool, shape: Shape) -> Shape {
+    if has_any_case { Shape::AnyCase(Box::new(shape)) } else { shape }
 }
 
 fn find_uses<'a>(expr: &'a mut Expr, column: usize, uses: &mut Vec<&'a mut Expr>) {
@@ -50,7 +55,7 @@ fn find_uses<'a>(expr: &'a mut Expr, column: usize, uses: &mut Vec<&'a mut Expr>
 
 /// Returns the name in `column.name`.
 fn member(expr: &Expr, column: usize) -> Option<&str> {
-    let Expr::Call(Operation::Subscript, operands) = expr else { return None };
+    let Expr::Call(Operation::Subscript | Operation::Member, operands) = expr else { return None };
     let [Expr::Column(read), Expr::Constant(Value::Text(name))] = operands.as_slice() else { return None };
     (*read == column).then_some(name)
 }
@@ -62,11 +67,18 @@ mod tests {
 
     #[test]
     fn a_narrowed_column_gives_the_same_values() {
-        let step = |of, name| Expr::Call(Operation::Subscript, vec![of, Expr::Constant(Value::text(name))]);
+        let step = |of, name: &str| {
+            let operation = if name == name.to_lowercase() { Operation::Subscript } else { Operation::Member };
+            Expr::Call(operation, vec![of, Expr::Constant(Value::text(name))])
+        };
         let any = Shape::Plain(Type::Any);
-        for (paths, is_narrowed) in
-            [(["a b", "a b"], true), (["a b", "a c"], true), (["a", "c"], false), (["a", ""], false)]
-        {
+        for (paths, is_narrowed) in [
+            (["a b", "a b"], true),
+            (["a b", "a c"], true),
+            (["A B", "A B"], true),
+            (["a", "c"], false),
+            (["a", ""], false),
+        ] {
             let whole = paths.map(|path| path.split_whitespace().fold(Expr::Column(0), step));
             let mut rewritten = whole.clone();
             let shape = narrowed(0, &mut rewritten.each_mut());

@@ -22,6 +22,7 @@ struct Place {
 enum Selector {
     Position(usize),
     Name(String),
+    NameInAnyCase(String),
 }
 
 /// The places at which the rows of a step must not have a placeholder.
@@ -80,6 +81,9 @@ impl Placeholders {
                 (Operation::Subscript, [outer, Expr::Constant(Value::Text(name))]) => {
                     return Some(inner(self.follow(outer, row)?, Selector::Name(str::to_owned(name))));
                 }
+                (Operation::Member, [outer, Expr::Constant(Value::Text(name))]) => {
+                    return Some(inner(self.follow(outer, row)?, Selector::NameInAnyCase(str::to_owned(name))));
+                }
                 // A placeholder never stands for null.
                 (Operation::IsNull, [operand]) => {
                     let place = self.follow(operand, row);
@@ -131,6 +135,10 @@ fn is_at_json(json: &Json, path: &[Selector], is_used: bool) -> bool {
         ([Selector::Name(name), rest @ ..], Json::Object(_)) => {
             json.get(name).map_or_else(|| json.get(TEXT).is_some(), |inner| is_at_json(inner, rest, is_used))
         }
+        ([Selector::NameInAnyCase(name), rest @ ..], Json::Object(_)) => match json.get_in_any_case(name) {
+            Ok(Some(inner)) => is_at_json(inner, rest, is_used),
+            _ => json.get(TEXT).is_some(),
+        },
         _ => is_within_json(json),
     }
 }

@@ -126,11 +126,14 @@ fn columns_of(part: &ResultPart) -> impl Iterator<Item = usize> {
     members_of(part).iter().map(|(Member::Field(column, _) | Member::All { column, .. })| *column).chain(whole)
 }
 
-/// Returns the names that `* EXCEPT` leaves out of the results, if they have only one `*`.
-pub fn excepted(output: &Output) -> &[String] {
-    let Output::Results(Results { value, .. }) = output else { return &[] };
+/// Returns the names that `* EXCEPT` leaves out of the results, if they have only one `*`. Each has true if it may have any
+/// letter case.
+pub fn excepted(output: &Output) -> Vec<(&str, bool)> {
+    let Output::Results(Results { value, .. }) = output else { return Vec::new() };
     let mut lists = members_of(value).iter().filter_map(|member| match member {
-        Member::All { except, .. } => Some(except.as_slice()),
+        Member::All { except, any_case, .. } => {
+            Some(except.iter().map(|name| (name.as_str(), any_case.contains(name))).collect::<Vec<_>>())
+        }
         Member::Field(..) => None,
     });
     lists.next().filter(|_| lists.next().is_none()).unwrap_or_default()
@@ -138,6 +141,17 @@ pub fn excepted(output: &Output) -> &[String] {
 
 fn members_of(part: &ResultPart) -> &[Member] {
     if let ResultPart::Object(members) = part { members } else { &[] }
+}
+
+/// Returns true if the field `name` of an object stands for one of these names, which the object lacks in their own case.
+#[inline]
+fn is_meant_by(any_case: &[String], name: &str, object: &[u8]) -> Result<bool, sql_expr::Error> {
+    for written in any_case.iter().filter(|written| json::is_other_spelling(written.as_bytes(), name.as_bytes())) {
+        if json::other_spelling(object, written)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn write_label(name: &str, out: &mut Vec<u8>) {
@@ -193,8 +207,9 @@ impl PartWriter {
                     self.write_value(&row[*column], &field.shape, &mut out)
                         .map_err(|error| format!("the column `{}`: {error}", field.name))?;
                 }
-                Member::All { column, except } => {
-                    self.copy_fields(row[*column].as_bytes().unwrap_or(b"{}"), except, &mut copied, &mut out)?;
+                Member::All { column, except, any_case } => {
+                    let object = row[*column].as_bytes().unwrap_or(b"{}");
+                    self.copy_fields(object, except, any_case, &mut copied, &mut out)?;
                 }
             }
         }
@@ -213,6 +228,7 @@ impl PartWriter {
         &self,
         object: &[u8],
         except: &[String],
+        any_case: &[String],
         copied: &mut Vec<[Range<usize>; 2]>,
         out: &mut Vec<u8>,
     ) -> Outcome {
@@ -223,7 +239,13 @@ impl PartWriter {
             let start = out.len();
             write_label(name, out);
             let label = start..out.len();
-            if except.iter().any(|other| other == name) || self.labels.iter().any(|other| *other == out[start..]) {
+            let is_named = except.iter().any(|other| other == name)
+                || self.labels.iter().any(|other| *other == out[start..])
+                || is_meant_by(any_case, name, object).unwrap_or_else(|error| {
+                    conflict = Some(error.to_string());
+                    true
+                });
+            if is_named {
                 out.truncate(start);
             } else if let Ok(at) =
                 copied[..earlier].binary_search_by(|[other, _]| out[other.clone()].cmp(&out[start..]))

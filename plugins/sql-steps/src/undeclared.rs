@@ -15,16 +15,25 @@ const SEARCHED: usize = 128;
 /// The names that a scan reads, and for which no schema vouches.
 pub struct UndeclaredNames {
     paths: SeenPaths,
-    /// Those that no record has had, each with its position in `paths` and its column.
-    unseen: RefCell<Vec<(String, usize, Option<usize>)>>,
+    unseen: RefCell<Vec<UnseenName>>,
     nested: RefCell<Vec<NestedName>>,
     records: Cell<usize>,
+}
+
+/// A name that no record has had.
+struct UnseenName {
+    name: String,
+    has_any_case: bool,
+    /// Its position among the watched paths.
+    position: usize,
+    column: Option<usize>,
 }
 
 /// A name within a field, also within its arrays. It counts as absent only when a record has had the object around it.
 struct NestedName {
     column: usize,
     names: Vec<String>,
+    has_any_case: bool,
     report: SeenPaths,
 }
 
@@ -33,6 +42,8 @@ struct NestedName {
 struct Selected<'a> {
     column: usize,
     names: Vec<String>,
+    /// Whether one of the names may have any letter case.
+    has_any_case: bool,
     shape: &'a Shape,
 }
 
@@ -50,18 +61,20 @@ impl Selected<'_> {
 impl UndeclaredNames {
     /// Watches the fields that are not optional, what the operators select within them, and the names after `EXCEPT`.
     /// The row of the scan has `width` columns.
-    pub fn new((fields, width): (&[(usize, Field)], usize), operators: &[Operator], excepted: &[String]) -> Self {
+    pub fn new((fields, width): (&[(usize, Field)], usize), operators: &[Operator], excepted: &[(&str, bool)]) -> Self {
         let is_watched =
             |shape: &Shape| !matches!(shape, Shape::Optional(_) | Shape::Renamed(..) | Shape::Defaulted(..));
-        let undeclared = fields.iter().filter(|(_, field)| is_watched(&field.shape));
+        let undeclared = fields.iter().filter(|(_, field)| is_watched(field.shape.of_value()));
         let nested = nested_names(undeclared.clone(), width, operators).into();
         let names = undeclared
-            .map(|(column, field)| (&field.name, Some(*column)))
-            .chain(excepted.iter().map(|name| (name, None)));
-        let unseen =
-            Vec::from_iter(names.enumerate().map(|(position, (name, column))| (name.clone(), position, column)));
-        let paths =
-            Vec::from_iter(unseen.iter().map(|(name, ..)| Path { text: name.clone(), names: vec![name.clone()] }));
+            .map(|(column, field)| (field.name.as_str(), field.shape.has_any_case(), Some(*column)))
+            .chain(excepted.iter().map(|&(name, has_any_case)| (name, has_any_case, None)));
+        let mut unseen = Vec::new();
+        let mut paths = Vec::new();
+        for (position, (name, has_any_case, column)) in names.enumerate() {
+            unseen.push(UnseenName { name: name.to_owned(), has_any_case, position, column });
+            paths.push(Path { text: name.to_owned(), names: vec![name.to_owned()] });
+        }
         Self { paths: SeenPaths::new(&paths), unseen: unseen.into(), nested, records: Cell::new(0) }
     }
 
@@ -77,14 +90,15 @@ impl UndeclaredNames {
     }
 
     fn search(&self, value: &[u8], row: &[Value], is_searched: bool) {
-        let settle = |is_seen: &dyn Fn(&str, Option<usize>) -> bool| {
+        let settle = |is_seen: &dyn Fn(&UnseenName) -> bool| {
             let unseen = &mut *self.unseen.borrow_mut();
-            let seen = unseen.extract_if(.., |(name, _, column)| is_seen(name, *column));
-            seen.for_each(|(_, position, _)| self.paths.note(position));
+            let seen = unseen.extract_if(.., |name| is_seen(name));
+            seen.for_each(|name| self.paths.note(name.position));
         };
-        settle(&|_, column| column.is_some_and(|column| !row[column].is_null()));
+        settle(&|unseen| unseen.column.is_some_and(|column| !row[column].is_null()));
         // A value that is no object is rejected later, and says nothing about the names.
-        if !is_searched || json::members(value, &mut |found, _| settle(&|name, _| name == found)).is_ok() {
+        let settle_name = |found: &str| settle(&|unseen| is_named(found, &unseen.name, unseen.has_any_case));
+        if !is_searched || json::members(value, &mut |found, _| settle_name(found)).is_ok() {
             self.paths.report(|line| millrace::log(Level::Trace, line));
         }
     }
@@ -94,8 +108,8 @@ impl NestedName {
     /// Returns true if a record's value has it, and tells the broker what is new.
     fn is_in(&self, value: &[u8]) -> bool {
         let Some((outermost, inner)) = self.names.split_first() else { return true };
-        let field = Json::parse(value).ok().and_then(|it| it.field(outermost));
-        let Some(is_found) = field.and_then(|field| has_path(field, inner)) else { return false };
+        let field = Json::parse(value).ok().and_then(|object| field_of(object, outermost, self.has_any_case));
+        let Some(is_found) = field.and_then(|field| has_path(field, inner, self.has_any_case)) else { return false };
         if is_found {
             self.report.note(0);
         }
@@ -104,16 +118,29 @@ impl NestedName {
     }
 }
 
+fn is_named(found: &str, name: &str, has_any_case: bool) -> bool {
+    if has_any_case { found.eq_ignore_ascii_case(name) } else { found == name }
+}
+
+fn field_of<'a>(object: Json<'a>, name: &str, has_any_case: bool) -> Option<Json<'a>> {
+    object.field(name).or_else(|| {
+        let (_, text) = json::other_spelling(Some(object.text).filter(|_| has_any_case)?, name).ok()??;
+        Json::parse(text).ok()
+    })
+}
+
 /// Returns true if a value or one of its elements has these names, and `None` if it has no object that could have them.
-fn has_path(value: Json<'_>, names: &[String]) -> Option<bool> {
+fn has_path(value: Json<'_>, names: &[String], has_any_case: bool) -> Option<bool> {
     match (value.kind, names) {
         (_, []) => Some(true),
-        (Kind::Object, [name, rest @ ..]) => value.field(name).map_or(Some(false), |inner| has_path(inner, rest)),
+        (Kind::Object, [name, rest @ ..]) => {
+            field_of(value, name, has_any_case).map_or(Some(false), |inner| has_path(inner, rest, has_any_case))
+        }
         (Kind::Array, _) => {
             let mut scanner = Scanner::new(value.text).ok()?;
             scanner.enter().ok()?;
             let elements = std::iter::from_fn(|| scanner.next_element().ok()?.then(|| scanner.value().ok())?);
-            elements.filter_map(|element| has_path(element, names)).max()
+            elements.filter_map(|element| has_path(element, names, has_any_case)).max()
         }
         _ => None,
     }
@@ -126,10 +153,13 @@ fn nested_names<'a>(
 ) -> Vec<NestedName> {
     let (mut row, mut all) = (vec![None; width], Vec::new());
     for (column, Field { name, shape }) in fields {
-        let mut selected = Selected { column: *column, names: vec![name.clone()], shape };
+        let has_any_case = shape.has_any_case();
+        let mut selected =
+            Selected { column: *column, names: vec![name.clone()], has_any_case, shape: shape.of_value() };
         while let Shape::Member(name, shape) = selected.shape {
             selected.names.push(name.clone());
-            selected.shape = shape;
+            selected.has_any_case |= shape.has_any_case();
+            selected.shape = shape.of_value();
         }
         all.extend((selected.names.len() > 1).then(|| selected.clone()));
         row[*column] = Some(selected);
@@ -152,9 +182,9 @@ fn nested_names<'a>(
     }
     let is_innermost =
         |one: &&Selected| !all.iter().any(|it| it.names.len() > one.names.len() && it.names.starts_with(&one.names));
-    let watch = |Selected { column, names, .. }: &Selected| {
+    let watch = |Selected { column, names, has_any_case, .. }: &Selected| {
         let report = SeenPaths::new(&[Path { text: names.join("."), names: names.clone() }]);
-        NestedName { column: *column, names: names.clone(), report }
+        NestedName { column: *column, names: names.clone(), has_any_case: *has_any_case, report }
     };
     all.iter().filter(is_innermost).map(watch).collect()
 }
@@ -168,7 +198,8 @@ fn follow<'a>(expr: &Expr, row: &[Option<Selected<'a>>], all: &mut Vec<Selected<
     };
     let outer = Vec::from_iter(operands.iter().map(|operand| follow(operand, row, all))).into_iter().next()??;
     let (name, shape) = match (operation, outer.shape, &operands[..]) {
-        (Operation::Subscript, Shape::Plain(Type::Any), [_, Expr::Constant(Value::Text(name))]) => {
+        (Operation::Subscript | Operation::Member, Shape::Plain(Type::Any), [_, Expr::Constant(Value::Text(name))])
+        | (Operation::JsonMember, Shape::Plain(Type::Any | Type::Json), [_, Expr::Constant(Value::Text(name))]) => {
             (&**name, outer.shape)
         }
         (Operation::Function(id, _), Shape::Plain(Type::Any | Type::Json), [_, Expr::Constant(Value::Text(name))])
@@ -188,7 +219,10 @@ fn follow<'a>(expr: &Expr, row: &[Option<Selected<'a>>], all: &mut Vec<Selected<
             .map(|it| (it.name.as_str(), &it.shape))?,
         _ => return None,
     };
-    let inner = Selected { names: [outer.names, vec![name.to_owned()]].concat(), shape, column: outer.column };
+    let has_any_case =
+        outer.has_any_case || shape.has_any_case() || matches!(operation, Operation::Member | Operation::JsonMember);
+    let names = [outer.names, vec![name.to_owned()]].concat();
+    let inner = Selected { names, has_any_case, shape: shape.of_value(), column: outer.column };
     all.extend(all.iter().all(|it| it.names != inner.names).then(|| inner.clone()));
     Some(inner)
 }

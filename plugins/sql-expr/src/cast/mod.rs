@@ -198,6 +198,35 @@ pub(crate) fn check_spellings(one: &Value, other: &Value) -> Result<(), Error> {
     Ok(())
 }
 
+/// Computes [`crate::Operation::MatchValue`].
+pub(crate) fn match_value(value: &Value) -> Value {
+    let text = match value {
+        Value::Json(Json::String(text)) => text,
+        Value::Array(elements) => return Value::array(elements.iter().map(match_value).collect()),
+        _ => return value.clone(),
+    };
+    let spelled = match text.as_bytes() {
+        b"true" => Some(Json::Boolean(true)),
+        b"false" => Some(Json::Boolean(false)),
+        bytes if is_shortest_number(bytes) => Decimal::parse(text).ok().map(Json::Number),
+        _ => None,
+    };
+    spelled.map_or_else(|| value.clone(), Value::Json)
+}
+
+/// Returns true for a number without an exponent, and without a sign or a zero that it does not need. No two such texts have
+/// the same value, so different strings stay different.
+fn is_shortest_number(text: &[u8]) -> bool {
+    let digits = text.strip_prefix(b"-").unwrap_or(text);
+    let (whole, rest) = digits.split_at(digits.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    let has_shortest_fraction = match rest {
+        [] => text != b"-0",
+        [b'.', fraction @ .., b'1'..=b'9'] => fraction.iter().all(u8::is_ascii_digit),
+        _ => false,
+    };
+    matches!(whole, [b'0'] | [b'1'..=b'9', ..]) && has_shortest_fraction
+}
+
 /// Computes [`crate::Operation::SortValue`].
 pub(crate) fn sort_value(value: &Value, zone: &Zone) -> Value {
     let text = match value {

@@ -2,6 +2,8 @@
 //!
 //! A name is compared with the expected one, so it is neither scanned nor hashed nor searched. This module reports no
 //! errors: where it gives up, [`super::Reader`] reads the whole object again.
+//!
+//! One name at most is read into a field. That is its exact name, or another spelling while no object has had the exact one.
 
 use super::read::{from_scalar, scan};
 use super::{Field, Json, Shape};
@@ -27,6 +29,17 @@ pub(super) struct Layout {
     object: u64,
     paused_until: u64,
     misses: usize,
+    rivals: Vec<Rival>,
+}
+
+/// A name that is another spelling of a field, but is not read into it. Most layouts have none.
+#[derive(Clone, Copy, Debug)]
+struct Rival {
+    /// The positions of its member and of that field.
+    member: usize,
+    field: usize,
+    /// The position of the member with the exact name of the field.
+    exact: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -66,7 +79,9 @@ impl Target {
             Shape::Plain(Type::Timestamp) => Self::Timestamp,
             Shape::Plain(Type::TimestampTz) => Self::TimestampTz,
             Shape::Plain(Type::Any | Type::Json) => Self::Any,
-            Shape::Renamed(_, shape) | Shape::Defaulted(_, shape) | Shape::Optional(shape) => Self::of(shape),
+            Shape::Renamed(_, shape) | Shape::Defaulted(_, shape) | Shape::Optional(shape) | Shape::AnyCase(shape) => {
+                Self::of(shape)
+            }
             _ => Self::Other,
         }
     }
@@ -81,10 +96,44 @@ impl Layout {
             return false;
         }
         let is_read = text::as_str(object).and_then(|text| self.read_members(text, fields, row)).is_some();
+        let is_read = is_read && (self.rivals.is_empty() || self.can_ignore_rivals(fields));
         if !is_read {
             self.paused_until = self.object + PAUSE;
         }
         is_read
+    }
+
+    /// Returns true if the current object has the exact name beside each of its rivals. Otherwise a rival gets its field for
+    /// later objects, if no other name has that.
+    #[inline(never)]
+    fn can_ignore_rivals(&mut self, fields: &[(usize, Field)]) -> bool {
+        let is_seen = |member: usize| self.members[member].seen_in == self.object;
+        let is_meant = |rival: &&Rival| is_seen(rival.member) && !rival.exact.is_some_and(is_seen);
+        let Some(&Rival { member, field, .. }) = self.rivals.iter().find(is_meant) else { return true };
+        if self.members[member].target == Target::Skipped && self.members.iter().all(|other| other.field != field) {
+            self.members[member].assign(field, fields);
+            self.find_rivals(fields);
+        }
+        false
+    }
+
+    fn find_rivals(&mut self, fields: &[(usize, Field)]) {
+        self.rivals.clear();
+        for (field, (_, wanted)) in fields.iter().enumerate().filter(|(_, (_, wanted))| wanted.shape.has_any_case()) {
+            let exact = self.members.iter().position(|member| member.name() == wanted.name.as_bytes());
+            for (position, member) in self.members.iter_mut().enumerate() {
+                if !wanted.may_be_spelled(member.name()) {
+                    continue;
+                }
+                // The exact name takes the field back.
+                if member.field == field && exact.is_some() {
+                    member.assign(fields.len(), fields);
+                }
+                if member.field != field {
+                    self.rivals.push(Rival { member: position, field, exact });
+                }
+            }
+        }
     }
 
     fn read_members(&mut self, text: &str, fields: &[(usize, Field)], row: &mut [Value]) -> Option<()> {
@@ -123,9 +172,11 @@ impl Layout {
         }
         if self.members.len() == MAX_MEMBERS {
             self.members.clear();
+            self.rivals.clear();
             return None;
         }
         self.members.insert(expected, Member::new(bytes, fields)?);
+        self.find_rivals(fields);
         Some(expected)
     }
 }
@@ -138,9 +189,21 @@ impl Member {
             return None;
         }
         let field = fields.iter().position(|(_, field)| field.name.as_bytes() == name).unwrap_or(fields.len());
-        let (column, target) = fields.get(field).map_or((0, Target::Skipped), |it| (it.0, Target::of(&it.1.shape)));
         let [words, masks] = [key, &[0xff; 16][..key.len().min(16)]].map(|bytes| [word(bytes, 0), word(bytes, 8)]);
-        Some(Self { key: key.into(), words, masks, seen_in: 0, target, field, column })
+        let mut member = Self { key: key.into(), words, masks, seen_in: 0, target: Target::Skipped, field, column: 0 };
+        member.assign(field, fields);
+        Some(member)
+    }
+
+    /// Lets it be read into the field at this position, or be skipped if there is none.
+    fn assign(&mut self, field: usize, fields: &[(usize, Field)]) {
+        self.field = field;
+        (self.column, self.target) =
+            fields.get(field).map_or((0, Target::Skipped), |(column, field)| (*column, Target::of(&field.shape)));
+    }
+
+    fn name(&self) -> &[u8] {
+        &self.key[1..self.key.len() - 2]
     }
 
     #[inline(always)]

@@ -3,6 +3,7 @@
 mod layout;
 mod read;
 mod shape;
+mod spelling;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -11,5 +12,6 @@ mod write;
 pub(crate) use read::from_decimal;
 pub use read::{Reader, members, read};
 pub use shape::{Field, Shape, Unit};
+pub use spelling::{is_other_spelling, other_spelling};
 pub use tree::{Json, from_value};
 pub use write::{write, write_string};

@@ -3,7 +3,7 @@
 //! The whole text is validated. An object that has a name twice is refused, because its readers could disagree about it.
 
 use super::layout::Layout;
-use super::{Field, Json, Shape, Unit};
+use super::{Field, Json, Shape, Unit, is_other_spelling, other_spelling};
 use crate::time::{self, DAY, HOUR, MINUTE, SECOND, Zone};
 use crate::{Decimal, Error, Interval, Rounding, Text, Type, Value, cast, number};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine};
@@ -69,16 +69,27 @@ impl Reader {
         self.clear(row)?;
         let mut scanner = scanner(object)?;
         enter_object(&mut scanner)?;
+        let mut has_other_spelling = false;
         while let Some(name) = scanner.next_field()? {
-            if self.name_bits & name_bit(&name.plain) != 0
-                && let Some((column, field)) = self.find(&name.plain, row)
-            {
-                row[*column] = scan(&mut scanner, &field.shape).map_err(|error| error.in_field(&field.name))?;
-            } else {
+            if self.name_bits & name_bit(&name.plain) == 0 {
                 scanner.skip()?;
+                continue;
+            }
+            has_other_spelling |= self.fields.iter().any(|(_, field)| field.may_be_spelled(&name.plain));
+            match self.find(&name.plain, row) {
+                Some((column, field)) => {
+                    row[*column] = scan(&mut scanner, &field.shape).map_err(|error| error.in_field(&field.name))?;
+                }
+                None => scanner.skip()?,
             }
         }
-        Ok(scanner.end()?)
+        scanner.end()?;
+        if has_other_spelling {
+            for (column, field) in &self.fields {
+                fill_in_other_spelling(object, &field.name, &field.shape, &mut row[*column])?;
+            }
+        }
+        Ok(())
     }
 
     #[inline(always)]
@@ -99,9 +110,22 @@ fn fill_in_default(object: &[u8], field: &Field, value: &mut Value) -> Result<()
     Ok(())
 }
 
+/// Reads a field that has no value yet, if it may have any letter case and the object has it in another one.
+#[cold]
+fn fill_in_other_spelling(object: &[u8], name: &str, shape: &Shape, value: &mut Value) -> Result<(), Error> {
+    if shape.has_any_case()
+        && value.is_null()
+        && let Some((_, json)) = other_spelling(object, name)?
+    {
+        *value = read(json, shape).map_err(|error| error.in_field(name))?;
+    }
+    Ok(())
+}
+
+/// Returns a bit that does not depend on letter case.
 #[inline(always)]
 fn name_bit(name: &[u8]) -> u64 {
-    1 << ((name.len() + 5 * usize::from(name.first().copied().unwrap_or(0))) % 64)
+    1 << ((name.len() + 5 * usize::from(name.first().copied().unwrap_or(0) | 0x20)) % 64)
 }
 
 /// Reads a whole text as one value.
@@ -147,6 +171,7 @@ pub(super) fn text_of(raw: Raw) -> Text {
 }
 
 pub(super) fn scan(scanner: &mut Scanner, shape: &Shape) -> Result<Value, Error> {
+    let shape = shape.of_value();
     match (scanner.kind()?, shape) {
         (Kind::Null | Kind::True | Kind::False | Kind::Number | Kind::String, _) => {
             from_scalar(scanner.value()?, shape)
@@ -167,6 +192,7 @@ pub(super) fn scan(scanner: &mut Scanner, shape: &Shape) -> Result<Value, Error>
 
 /// Converts a value that is neither an object nor an array.
 pub(super) fn from_scalar(raw: Raw, shape: &Shape) -> Result<Value, Error> {
+    let shape = shape.of_value();
     match (raw.kind, shape) {
         (Kind::String, Shape::Member(..) | Shape::Row(_) | Shape::Map(_) | Shape::Array(_)) if raw.is_unavailable() => {
             Err(Error::new(format!("it {}", json_scan::unavailable::REASON)))
@@ -189,13 +215,19 @@ pub(super) fn from_scalar(raw: Raw, shape: &Shape) -> Result<Value, Error> {
 #[inline(never)]
 fn scan_member(scanner: &mut Scanner, wanted: &str, shape: &Shape) -> Result<Value, Error> {
     let mut value = Value::Null;
+    let mut has_other_spelling = false;
+    let start = scanner.offset();
     scanner.enter()?;
     while let Some(name) = scanner.next_field()? {
         if *name.plain == *wanted.as_bytes() {
             value = scan(scanner, shape).map_err(|error| error.in_field(wanted))?;
         } else {
+            has_other_spelling |= is_other_spelling(&name.plain, wanted.as_bytes());
             scanner.skip()?;
         }
+    }
+    if has_other_spelling {
+        fill_in_other_spelling(&scanner.text()[start..scanner.offset()], wanted, shape, &mut value)?;
     }
     Ok(value)
 }
@@ -214,17 +246,25 @@ fn scan_array(scanner: &mut Scanner, element: &Shape) -> Result<Value, Error> {
 fn scan_row(scanner: &mut Scanner, fields: &[Field]) -> Result<Value, Error> {
     let mut row: Arc<[Value]> = fields.iter().map(|_| Value::Null).collect();
     let values = Arc::get_mut(&mut row).ok_or_else(Error::mismatch)?;
+    let mut has_other_spelling = false;
     let start = scanner.offset();
     scanner.enter()?;
     while let Some(name) = scanner.next_field()? {
         let former = || (0..fields.len()).find(|at| fields[*at].was_named(&name.plain) && values[*at].is_null());
         match fields.iter().position(|field| *field.name.as_bytes() == *name.plain).or_else(former) {
             Some(at) => values[at] = scan(scanner, &fields[at].shape).map_err(|it| it.in_field(&fields[at].name))?,
-            None => scanner.skip()?,
+            None => {
+                has_other_spelling |= fields.iter().any(|field| field.may_be_spelled(&name.plain));
+                scanner.skip()?;
+            }
         }
     }
+    let object = &scanner.text()[start..scanner.offset()];
     for (field, value) in fields.iter().zip(values) {
-        fill_in_default(&scanner.text()[start..scanner.offset()], field, value)?;
+        if has_other_spelling {
+            fill_in_other_spelling(object, &field.name, &field.shape, value)?;
+        }
+        fill_in_default(object, field, value)?;
     }
     Ok(Value::Row(row))
 }

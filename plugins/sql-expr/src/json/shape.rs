@@ -41,6 +41,9 @@ pub enum Shape {
     Member(String, Box<Shape>),
     /// The shape of a [`Field`] that has this JSON in an object that lacks it. It is within any [`Shape::Renamed`].
     Defaulted(String, Box<Shape>),
+    /// The shape of a [`Field`] or a [`Shape::Member`] whose name may have another letter case in an object that lacks the
+    /// exact one. It is only for reading, and around any other shape of that field.
+    AnyCase(Box<Shape>),
 }
 
 /// The unit of a time that is a number. What is finer than the unit or than a microsecond is cut off.
@@ -57,13 +60,19 @@ pub enum Unit {
 /// A field of a JSON object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
-    /// Its exact name.
+    /// Its name.
     pub name: String,
     /// Its type and form.
     pub shape: Shape,
 }
 
 impl Field {
+    /// Returns true if it is also read under this name, which differs from its own in letter case.
+    #[inline]
+    pub fn may_be_spelled(&self, name: &[u8]) -> bool {
+        self.shape.has_any_case() && super::is_other_spelling(self.name.as_bytes(), name)
+    }
+
     pub(super) fn former_names(&self) -> &[String] {
         if let Shape::Renamed(names, _) = &self.shape { names } else { &[] }
     }
@@ -114,6 +123,29 @@ impl Shape {
         if let Self::Renamed(_, inner) | Self::Defaulted(_, inner) = self { inner.without_history() } else { self }
     }
 
+    /// Returns true for [`Shape::AnyCase`].
+    #[inline]
+    pub const fn has_any_case(&self) -> bool {
+        matches!(self, Self::AnyCase(_))
+    }
+
+    /// Returns the shape of a field without what it says about the name of that field.
+    pub fn of_value(&self) -> &Self {
+        if let Self::AnyCase(inner) = self { inner } else { self }
+    }
+
+    /// Returns the shape without [`Shape::AnyCase`], also in its parts.
+    pub fn with_exact_names(&self) -> Self {
+        let exact = |field: &Field| Field { name: field.name.clone(), shape: field.shape.with_exact_names() };
+        match self {
+            Self::AnyCase(inner) => inner.with_exact_names(),
+            Self::Array(element) => Self::Array(Box::new(element.with_exact_names())),
+            Self::Map(value) => Self::Map(Box::new(value.with_exact_names())),
+            Self::Row(fields) => Self::Row(fields.iter().map(exact).collect()),
+            other => other.clone(),
+        }
+    }
+
     /// Returns the type of its values.
     pub fn sql_type(&self) -> Type {
         match self {
@@ -128,9 +160,11 @@ impl Shape {
             Self::Array(element) => Type::array(element.sql_type()),
             Self::Row(fields) => Type::Row(fields.iter().map(|it| (it.name.clone(), it.shape.sql_type())).collect()),
             Self::Map(value) => Type::Map(Box::new(value.sql_type())),
-            Self::Renamed(_, shape) | Self::Defaulted(_, shape) | Self::Optional(shape) | Self::Member(_, shape) => {
-                shape.sql_type()
-            }
+            Self::Renamed(_, shape)
+            | Self::Defaulted(_, shape)
+            | Self::Optional(shape)
+            | Self::Member(_, shape)
+            | Self::AnyCase(shape) => shape.sql_type(),
         }
     }
 }

@@ -110,3 +110,57 @@ fn a_reader_copes_with_more_names_than_it_can_learn() {
         assert_eq!(row, [Value::Integer(id)]);
     }
 }
+
+#[test]
+fn a_name_in_any_case_finds_its_exact_spelling_or_the_only_other_one() {
+    const SPELLINGS: [&str; 4] = ["url", "URL", "Url", "uri"];
+    let any_case = || Shape::AnyCase(Box::new(Shape::Plain(Type::Any)));
+    let mut random = Random::new();
+    for _ in 0..200 {
+        // A reader learns from its objects, so each gets a few kinds of them, in runs.
+        let reader = Reader::new(vec![(0, field("url", any_case())), (1, field("Url", Shape::Plain(Type::Any)))]);
+        let alone = Reader::new(vec![(0, field("url", any_case()))]);
+        for _ in 0..4 {
+            let mut names = Vec::from_iter(SPELLINGS.into_iter().filter(|_| random.below(2) == 0));
+            let first = random.below(names.len() + 1);
+            names.rotate_left(first);
+            let members = Vec::from_iter(names.iter().map(|name| format!(r#""{name}":"in {name}""#)));
+            let object = format!("{{{}}}", members.join(","));
+            let value = |name: &str| {
+                let found = names.contains(&name).then(|| Json::String(format!("in {name}").into()));
+                found.map_or(Value::Null, Value::Json)
+            };
+            let expected = match ["url", "URL", "Url"].map(|name| names.contains(&name)) {
+                [true, ..] => Some(value("url")),
+                [false, true, true] => None,
+                [false, true, false] => Some(value("URL")),
+                [false, false, _] => Some(value("Url")),
+            };
+            for _ in 0..40 {
+                let mut row = [Value::Null, Value::Null];
+                let found = reader.read(object.as_bytes(), &mut row).ok().map(|()| row.clone());
+                assert_eq!(found, expected.clone().map(|url| [url, value("Url")]), "{object}");
+                assert_eq!(alone.read(object.as_bytes(), &mut row).ok().map(|()| row[0].clone()), expected, "{object}");
+            }
+            let member = Shape::Member("url".to_owned(), Box::new(any_case()));
+            assert_eq!(read(object.as_bytes(), &member).ok(), expected, "{object}");
+            let row = read(object.as_bytes(), &Shape::Row(vec![field("url", any_case())])).ok();
+            assert_eq!(row, expected.clone().map(|url| Value::row(vec![url])), "{object}");
+            let tree = Json::parse(object.as_bytes()).unwrap();
+            let in_tree = tree.get_in_any_case("url").ok().map(|found| found.cloned().map_or(Value::Null, Value::Json));
+            assert_eq!(in_tree, expected, "{object}");
+        }
+    }
+}
+
+#[test]
+fn objects_that_all_have_another_spelling_are_read_by_their_layout() {
+    let fields = [(0, field("url", Shape::AnyCase(Box::new(Shape::Plain(Type::Integer)))))];
+    for (object, expected) in [(r#"{"id":1,"URL":2}"#, 2), (r#"{"URL":"x","url":3}"#, 3)] {
+        let mut layout = layout::Layout::default();
+        let mut row = [Value::Null];
+        let read_fast = (0..100).filter(|_| layout.read(object.as_bytes(), &fields, &mut row)).count();
+        assert!(read_fast > 80, "{object}");
+        assert_eq!(row, [Value::Integer(expected)]);
+    }
+}

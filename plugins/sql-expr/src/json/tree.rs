@@ -80,6 +80,20 @@ impl Json {
         members.binary_search_by(|(it, _)| compare_names(it.as_bytes(), name)).ok().map(|at| &members[at].1)
     }
 
+    /// Returns the field of an object whose name may have any letter case.
+    ///
+    /// # Errors
+    /// Fails if the object lacks the exact name, and has two other spellings of it.
+    pub fn get_in_any_case(&self, name: &str) -> Result<Option<&Self>, Error> {
+        let exact = self.get(name);
+        let (None, Self::Object(members)) = (exact, self) else { return Ok(exact) };
+        let mut others = members.iter().filter(|(other, _)| other.as_bytes().eq_ignore_ascii_case(name.as_bytes()));
+        match (others.next(), others.next()) {
+            (Some((one, _)), Some((other, _))) => Err(super::spelling::ambiguous(name, one, other)),
+            (only, _) => Ok(only.map(|(_, value)| value)),
+        }
+    }
+
     /// Returns an element of an array. The first has the index 0, and the last also -1.
     pub fn element(&self, index: i64) -> Option<&Self> {
         let Self::Array(elements) = self else { return None };

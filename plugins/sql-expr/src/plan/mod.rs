@@ -248,5 +248,8 @@ pub enum Member {
         column: usize,
         /// The fields that are left out.
         except: Vec<String>,
+        /// The names in `except` and of other members that also stand for another letter case.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        any_case: Vec<String>,
     },
 }

@@ -255,6 +255,7 @@ fn unary(operation: &Operation, value: &Value) -> Result<Value, Error> {
         (Operation::IsNull, _) => Ok(Value::Boolean(value.is_null())),
         (_, Value::Null) => Ok(Value::Null),
         (Operation::Not, Value::Boolean(truth)) => Ok(Value::Boolean(!truth)),
+        (Operation::MatchValue, _) => Ok(cast::match_value(value)),
         (Operation::Negate(of), _) => number::negate(value, of),
         (Operation::RoundTime(digits), _) => cast::round_time(value, *digits),
         (Operation::Field(at), Value::Row(fields)) => fields.get(*at).cloned().ok_or_else(Error::mismatch),
@@ -272,6 +273,13 @@ fn binary(operation: &Operation, a: &Value, b: &Value) -> Result<Value, Error> {
             if !is_found && elements.iter().any(Value::is_null) { Value::Null } else { Value::Boolean(is_found) }
         }
         (Operation::Subscript, _) => subscript(a, b).unwrap_or_default(),
+        (Operation::Member | Operation::JsonMember, Value::Text(name)) if let Value::Json(object) = a => {
+            match object.get_in_any_case(name)? {
+                None => Value::Null,
+                Some(Json::Null) if matches!(operation, Operation::Member) => Value::Null,
+                Some(member) => Value::Json(member.clone()),
+            }
+        }
         _ => return Err(Error::mismatch()),
     })
 }

@@ -310,13 +310,14 @@ class Query:
             to_utc = f"AT TIME ZONE '{self.zone}' AT TIME ZONE 'UTC'"
             bounds = (f"{day} {to_utc}", f"({day} + INTERVAL 1 DAY) {to_utc}")
         elif kind == "session":
-            ours = f"TABLE(SESSION(TABLE {it} {by}, DESCRIPTOR(t), {self.looking_back(step)}))"
+            sessions_by = f" PARTITION BY ({', '.join(keys)})" if keys else ""
+            ours = f"SESSION({it}{sessions_by}, t, {self.looking_back(step)})"
             begins = f"SELECT *, coalesce(t - lag(t) OVER ({by} ORDER BY t) > {one}, true) AS begins FROM {it}"
             source = f"(SELECT *, sum(begins::INT) OVER ({by} ORDER BY t) AS session FROM ({begins}))"
             session = f"OVER (PARTITION BY {', '.join([*keys, 'session'])})"
             bounds = (f"min(t) {session}", f"max(t) {session} + {one}")
         else:
-            ours = f"TABLE({kind.upper()}(TABLE {it}, DESCRIPTOR(t), {one}, {all_}))"
+            ours = f"{kind.upper()}({it}, t, {one}, {all_})"
             hop = (f"{start} - i * {one}", f"{start} - i * {one} + {all_}")
             bounds = hop if kind == "hop" else (first, f"{first} + (i + 1) * {one}")
             rest = f", range({steps}) AS _(i) WHERE t < window_end"

@@ -100,6 +100,8 @@ pub(crate) struct Columns {
     pub unions: Vec<UnionColumn>,
     /// The numbers of the unions that have a unique key, with that key.
     pub union_keys: Vec<(usize, Vec<Id>)>,
+    /// The numbers of scans, each with columns that determine all its others. A scan can have several such keys.
+    pub primary_keys: Vec<(usize, Vec<Id>)>,
 }
 
 impl Columns {

@@ -177,5 +177,15 @@ pub(crate) fn or_epoch(time: &Expr) -> Option<Expr> {
     if let Expr::Call(Operation::Cast(cast), _) = &mut time {
         cast.is_try = true;
     }
+    with_exact_members(&mut time);
     (!time.can_fail()).then(|| Expr::Call(Operation::Coalesce, vec![time, Expr::Constant(Value::TimestampTz(0))]))
+}
+
+/// Reads nested fields only by their exact names, which cannot fail.
+fn with_exact_members(expr: &mut Expr) {
+    let Expr::Call(operation, operands) = expr else { return };
+    if *operation == Operation::Member {
+        *operation = Operation::Subscript;
+    }
+    operands.iter_mut().for_each(with_exact_members);
 }

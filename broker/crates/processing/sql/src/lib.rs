@@ -12,6 +12,8 @@ mod bind;
 mod choose;
 mod columns;
 mod content;
+mod declaration;
+mod dialect;
 mod error;
 mod exprs;
 mod look_ups;
@@ -25,17 +27,16 @@ mod syntax;
 mod tests;
 mod tree;
 
-pub use bind::{AGGREGATE_NAMES, FOREIGN_FUNCTIONS};
+pub use bind::{AGGREGATE_NAMES, FLINK_MEANINGS, FOREIGN_FUNCTIONS};
+pub use declaration::{Declaration, parse_declaration};
 pub use error::SqlError;
 use millrace_model::BoxError;
 pub use plan::{Plan, Program, ResultKey, StateBound, Step, StepRows, StepState, Task, TaskInput, TaskOutput};
 use planner::{MAX_DURATION, OPERATOR_COST, Planner, duration_text, milliseconds};
 pub use request::{Catalog, Column, KeyIndex, Place, Request, Settings, Signature, Source, Stage};
 use sql_expr::Type;
-use sql_expr::json::{Field, Shape};
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Span, Token};
-use std::collections::BTreeSet;
 pub use syntax::identifier;
 
 /// The stack for the deepest query that the limits allow, in a build without optimization. Only its used part takes
@@ -66,26 +67,19 @@ pub fn plan(request: Request<'_>) -> Result<Plan, SqlError> {
         if let Some(Err(error)) = planner.zone().map(sql_expr::time::Zone::named) {
             return Err(SqlError::at(Span::empty(), format!("the setting `zone`: {error}")));
         }
+        planner.choose_dialect(syntax::signs(request.text)?);
         let relation = planner.query(&query, analyze::Purpose::Results)?;
         planner.results(relation)
     })
 }
 
-/// Parses a declaration such as `carrier TEXT, delay INT`.
+/// Parses a list of columns such as `carrier TEXT, delay INT`, at a place where a primary key has no meaning.
 pub fn parse_columns(text: &str) -> Result<Vec<Column>, SqlError> {
-    let mut names = BTreeSet::new();
-    let columns = parse_list(text, |parser| {
-        let name = parser.parse_identifier().map_err(|error| syntax::parser_error(parser, error))?;
-        if !names.insert(name.value.clone()) {
-            return Err(SqlError::at(name.span, format!("the column `{}` is declared twice", name.value)));
-        }
-        let field = Field { name: name.value, shape: Shape::plain(&bind::parse_type(parser)?) };
-        Ok(Column { field, tags: bind::Tags::new() })
-    })?;
-    if columns.is_empty() {
-        return Err(SqlError::at(Span::empty(), "no column is declared; write a list such as `name TEXT, age INT`"));
+    let declaration = parse_declaration(text)?;
+    if !declaration.primary_key.is_empty() {
+        return Err(SqlError::at(Span::empty(), "PRIMARY KEY is supported only for the sources of queries"));
     }
-    Ok(columns)
+    Ok(declaration.columns)
 }
 
 /// Parses a declaration like [`parse_columns`], for crates that do not know the types of the planner.

@@ -28,6 +28,8 @@ pub struct Plan {
     pub wanted_keys: BTreeMap<String, BTreeSet<Vec<u8>>>,
     /// A plan can continue with the offsets, states and internal topics of another one if they agree in this.
     pub state_id: String,
+    /// The syntax that only Flink has, if the query gets the results of Flink because of it.
+    pub flink_syntax: Option<&'static str>,
     /// What the author should know, although the query is valid.
     pub warnings: Vec<SqlError>,
 }

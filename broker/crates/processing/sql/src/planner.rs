@@ -3,11 +3,12 @@
 use crate::analyze::Names;
 use crate::bind::{self, Typed};
 use crate::columns::{Columns, Id};
+use crate::dialect::Dialect;
 use crate::error::Locate;
+use crate::syntax::{Definition, Signs};
 use crate::{Place, Request, SqlError};
-use sqlparser::ast;
 use sqlparser::tokenizer::Span;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum number of expressions, with each use of a `WITH` name written out. Planning takes quadratic time in it.
@@ -31,9 +32,11 @@ pub(crate) const MAX_DURATION: i64 = 36_525 * 86_400_000;
 /// The state of planning one query. The modules `analyze`, `choose` and `results` each add their methods to it.
 pub(crate) struct Planner<'a> {
     pub request: Request<'a>,
+    pub signs: Signs,
+    pub dialect: Dialect,
     pub columns: Columns,
     /// The definitions of `WITH` that are visible, and whether each has been used.
-    pub definitions: Vec<(&'a ast::Cte, bool)>,
+    pub definitions: Vec<(Definition<'a>, bool)>,
     /// The names of the queries around the current one.
     pub outer: Vec<Names>,
     /// The number of the last scan.
@@ -42,6 +45,8 @@ pub(crate) struct Planner<'a> {
     pub topics: BTreeMap<usize, String>,
     /// The undeclared fields and the parts of the caller that are read, by another column of their scan and their name.
     pub further_parts: BTreeMap<(Id, String), Id>,
+    /// The names that `AS` or `EXCEPT` has in quotes, so that they mean no undeclared field in another letter case.
+    pub quoted_names: BTreeSet<String>,
     pub warnings: Vec<SqlError>,
     /// The sizes that count against [`MAX_EXPRESSIONS`] and [`MAX_TERMS`].
     expressions: usize,
@@ -52,6 +57,9 @@ impl<'a> Planner<'a> {
     pub fn new(request: Request<'a>) -> Self {
         Self {
             request,
+            signs: Signs::default(),
+            dialect: Dialect::default(),
+            quoted_names: BTreeSet::new(),
             columns: Columns::default(),
             definitions: Vec::new(),
             outer: Vec::new(),
@@ -89,7 +97,7 @@ impl<'a> Planner<'a> {
 
     /// Binds the call of a function or an operator that the text only implies.
     pub fn call(&self, name: &str, arguments: Vec<Typed>, span: Span) -> Result<Typed, SqlError> {
-        bind::call(name, arguments, self.zone()).at(span)
+        bind::call_in(self.dialect, name, arguments, self.zone()).at(span)
     }
 
     /// Adds a warning, unless the plan has the same message for another place, or too many warnings.

@@ -75,6 +75,9 @@ pub struct Settings {
     pub allows_tags_in_key: bool,
     /// Whether the broker encodes the values of the results under a schema. They then have the JSON of typed records.
     pub has_typed_results: bool,
+    /// Whether the name of a field must have its exact letter case, `7` differs from `"7"`, and no syntax selects the results
+    /// of Flink. A query that runs by these rules keeps them, so that its results do not change.
+    pub is_verbatim: bool,
     /// The time of `now()` in an ad hoc query, in milliseconds since 1970.
     pub now: Option<i64>,
 }
@@ -95,6 +98,10 @@ pub struct Catalog {
 pub struct Source {
     /// The columns from its schema or its declaration. Without them, every name is a field of the type `ANY`.
     pub columns: Option<Vec<Column>>,
+    /// The names of its columns and of their fields that also stand for another letter case in its JSON.
+    pub any_case: BTreeSet<String>,
+    /// The columns that are declared to determine its others.
+    pub primary_key: Vec<String>,
     /// The fields of the column `after` for `APPLY_CHANGES`, which has Debezium's dates and times in place of their numbers.
     pub row_fields: Option<Vec<Field>>,
     /// The JSON of its keys, if they are typed or JSON. Otherwise `_key` is text.

@@ -4,6 +4,7 @@ use crate::analyze::{Entry, Relation, Role};
 use crate::bind::{self, Tags};
 use crate::choose::replace_joins_with_extremes;
 use crate::columns::{Id, derived_tags, without_repeats};
+use crate::dialect::Dialect;
 use crate::exprs::tagged_input;
 use crate::lower::{self, Sink, output_columns};
 use crate::tree::{Core, KeyedKind, Node, Op, Scan, Traits};
@@ -76,6 +77,7 @@ impl Planner<'_> {
         }
         let tasks = lower::tasks(self.request, &self.columns, (&node, shares), &sink, keys_may_repeat)?;
         let state_id = lower::state_id(&tasks, &key_identity);
+        let flink_syntax = self.flink_syntax();
         let warnings = self.warnings;
         Ok(Plan {
             tasks,
@@ -88,6 +90,7 @@ impl Planner<'_> {
             limit,
             wanted_keys,
             state_id,
+            flink_syntax,
             warnings,
         })
     }
@@ -163,7 +166,8 @@ impl Planner<'_> {
         let is_open = fields.iter().any(Entry::is_undeclared);
         for Entry { name, id, role, .. } in fields {
             if let Role::Undeclared(except) = role {
-                members.push(Member::All { column: id, except });
+                let any_case = self.names_in_any_case(&except, &parts.fields);
+                members.push(Member::All { column: id, except, any_case });
             } else {
                 let field = Field { name, shape: self.shape(id) };
                 // In a plugin, the member for all other fields copies the declared ones too.
@@ -184,7 +188,7 @@ impl Planner<'_> {
                 if has_record { ResultPart::Unchanged } else { ResultPart::Column(scan.value_bytes, Encoding::Bytes) }
             }
             _ => match members.as_slice() {
-                [Member::All { column, except }] if except.is_empty() && !self.is_ad_hoc() && !node.has_join() => {
+                [Member::All { column, except, .. }] if except.is_empty() && !self.is_ad_hoc() && !node.has_join() => {
                     ResultPart::Column(*column, Encoding::Bytes)
                 }
                 _ => ResultPart::Object(members),
@@ -193,12 +197,19 @@ impl Planner<'_> {
         Ok((value, columns, is_open))
     }
 
+    /// Returns the names after `EXCEPT` and `AS` that also remove an undeclared field in another letter case.
+    fn names_in_any_case(&self, except: &[String], fields: &[Entry]) -> Vec<String> {
+        let aliases = fields.iter().filter(|field| field.role == Role::Aliased).map(|field| &field.name);
+        let names = except.iter().chain(aliases).filter(|name| !self.quoted_names.contains(*name));
+        names.filter(|_| self.dialect != Dialect::Verbatim).cloned().collect()
+    }
+
     /// Returns true if the value of a scan's record can stand for an object with these members.
     fn is_whole_record(&self, scan: &Scan, members: &[Member]) -> bool {
         if self.is_ad_hoc() || (self.request.settings.has_typed_results && !self.is_attached()) {
             return false;
         }
-        if let [Member::All { except, column }] = members {
+        if let [Member::All { except, column, .. }] = members {
             return *column == scan.value_bytes && except.is_empty();
         }
         let Some(declared) = &scan.declared else { return false };

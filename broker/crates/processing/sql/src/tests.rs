@@ -3,6 +3,7 @@
 //! committing.
 
 use crate::*;
+use sql_expr::json::{Field, Shape};
 use sql_expr::plan::{Member, Operator, Output, ResultPart, Stateful, StepConfig};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -58,6 +59,7 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         mini_batches: has("batches").then_some(true),
         allows_tags_in_key: has("allows"),
         has_typed_results: has("typed"),
+        is_verbatim: has("verbatim"),
         now: has("stored").then_some(0),
     };
     // As with real callers, the catalog has only the topics that the query is known to name.

@@ -212,6 +212,7 @@ impl QueryPlanner<'_> {
     async fn plan_file(&mut self, Waiting { file, named }: &Waiting) -> Result<(), ControlError> {
         let name = &file.name.value;
         let mut own = file.clone();
+        millrace_control_queries::plan::mark_verbatim(&mut own, &self.schemas.image);
         if let Some(query) = &file.query {
             let around = self.surroundings(file, &query.query.text, named).await?;
             let planned;

@@ -1,6 +1,6 @@
 //! Parses and plans the request for an ad hoc query. This runs on guest threads, and knows no caller.
 
-use crate::plan::{AdHocReads, TopicColumns, describe_steps, parse_columns, signature};
+use crate::plan::{AdHocReads, TopicColumns, describe_steps, parse_declaration, signature};
 use crate::query::needs_versions;
 use millrace_api::{COLUMNS_PLACE, QUERY_PLACE, SqlColumn, SqlFaultPolicy, SqlPlan, SqlRequest, Upload};
 use millrace_config::builtin::Builtin;
@@ -73,6 +73,10 @@ impl ParsedRequest {
             skip_updates(&mut plan);
             describe_look_ups(&mut plan);
         }
+        let first_step = plan.tasks.first_mut().and_then(|task| task.steps.first_mut());
+        if let Some((syntax, step)) = plan.flink_syntax.zip(first_step) {
+            step.summary = format!("{}; in the dialect of Flink, because the query has {syntax}", step.summary);
+        }
         let column = |Column { field, .. }: &Column| SqlColumn {
             name: field.name.clone(),
             sql_type: field.shape.sql_type().to_string(),
@@ -92,10 +96,12 @@ impl ParsedRequest {
         let mut catalog = Catalog { other_topics: std::mem::take(&mut self.other_topics), ..Catalog::default() };
         for (name, columns) in &mut self.sources {
             if let Some(text) = self.file.as_ref().and_then(|file| file.columns.get(name)) {
-                columns.declare(parse_columns(text).map_err(Box::new).map_err(ControlError::Query)?);
+                columns.declare_all(parse_declaration(text).map_err(Box::new).map_err(ControlError::Query)?);
             }
             if let Some(text) = self.request.columns.get(name) {
-                columns.declare(millrace_sql::parse_columns(text).map_err(|error| wrong(COLUMNS_PLACE, name, error))?);
+                columns.declare_all(
+                    millrace_sql::parse_declaration(text).map_err(|error| wrong(COLUMNS_PLACE, name, error))?,
+                );
             }
             catalog.sources.insert(name.clone(), columns.source.clone());
         }

@@ -199,6 +199,8 @@ pub(super) fn host_grants(section: &Section<'_, '_>, others: &Grants) -> (HostGr
 pub struct Query {
     /// The SQL.
     pub text: SqlText,
+    /// Whether it is planned with exact names and only the functions of PostgreSQL. No key of a file sets this.
+    pub is_verbatim: bool,
     /// The columns that an attached query gets, if its own table declares them.
     pub columns: Option<SqlText>,
     /// The time zone of expressions and windows that name none.

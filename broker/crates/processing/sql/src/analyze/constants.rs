@@ -24,11 +24,13 @@ impl Planner<'_> {
 
     /// Returns the rows of `VALUES`. Each column is an array, from which the number of a row chooses.
     pub(super) fn values(&mut self, values: &ast::Values, span: Span) -> Result<Relation, SqlError> {
+        // `ROW` before each row and `VALUE` are only other spellings.
+        let ast::Values { rows, explicit_row: _, value_keyword: _ } = values;
         let refusal =
             "only ad hoc queries have VALUES; write FROM topic, UNNEST(ARRAY[…]), or put the rows into a topic";
         let Relation { mut node, mut names, .. } = self.one_row(refusal, span)?;
         let mut columns: Vec<Vec<Typed>> = Vec::new();
-        for row in &values.rows {
+        for row in rows {
             if !columns.is_empty() && row.len() != columns.len() {
                 return Err(SqlError::at(row.first().map_or(span, span_of), "the rows of VALUES differ in length"));
             }

@@ -4,15 +4,18 @@
 //! tree.
 
 use super::grouping::Sets;
+use super::keys::{follows_from_primary_key, primary_key_advice};
 use super::over::columns_of;
 use super::scope::Frame;
+use super::spelling::differ_only_in_case;
 use super::subqueries::Subquery;
 use crate::SqlError;
 use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id, without_repeats};
-use crate::exprs::{NULL, TRUE, used_columns};
+use crate::exprs::{NULL, TRUE, untyped, used_columns};
 use crate::tree::{Call, KeyedKind, Node, Op};
 use serde_json::to_string;
+use sql_expr::aggregate::AggregateFunction;
 use sql_expr::json::Shape;
 use sql_expr::plan::{AggregateCall, OverCall, SortKey};
 use sql_expr::{Expr, Operation, Type};
@@ -88,6 +91,8 @@ impl Deferred {
 pub(super) struct Groups {
     pub keys: Vec<(Expr, Id)>,
     pub sets: Option<Sets>,
+    /// Whether a key also stands for an expression that spells its names in another letter case.
+    pub ignores_case: bool,
     /// The calls that follow the aggregate, by the columns that they had before.
     moved: BTreeMap<Id, Id>,
 }
@@ -213,7 +218,10 @@ impl Frame<'_> {
         span: Span,
         columns: &mut Columns,
     ) -> Result<(), SqlError> {
-        if let Some((_, id)) = groups.keys.iter().find(|(key, _)| key == expr && key.as_constant().is_none()) {
+        let exact = groups.keys.iter().find(|(key, _)| key == expr);
+        let similar =
+            || groups.keys.iter().find(|(key, _)| groups.ignores_case && differ_only_in_case(key, expr, columns));
+        if let Some((_, id)) = exact.or_else(similar).filter(|(key, _)| key.as_constant().is_none()) {
             *expr = Expr::Column(*id);
             return Ok(());
         }
@@ -241,12 +249,26 @@ impl Frame<'_> {
             }
             // A column that the keys determine, such as the end of a window, can be one more key.
             (None, None) if columns.determines(&groups.ids(), &[*id]) => groups.keys.push((Expr::Column(*id), *id)),
+            // All rows of the group have the same value, and an aggregate keeps it out of the key of the results.
+            (None, None) if follows_from_primary_key(*id, &groups.ids(), columns) => {
+                let call = AggregateCall {
+                    function: AggregateFunction::Min,
+                    argument: None,
+                    filter: None,
+                    is_distinct: false,
+                };
+                let inputs = vec![untyped(TRUE), columns.typed(*id)];
+                let column = columns[*id].clone();
+                let call = Deferred { kind: DeferredKind::Aggregate(call), inputs, span };
+                *id = self.defer(&column.name, column.ty, column.tags, call, columns);
+            }
             (None, None) => {
+                let advice = primary_key_advice(*id, &groups.ids(), columns);
                 let (name, span) =
                     self.mentions.get(id).map_or((&columns[*id].name, span), |ident| (&ident.value, ident.span));
                 return Err(SqlError::at(
                     span,
-                    format!("`{name}` must be in GROUP BY, or in an aggregate function such as max"),
+                    format!("`{name}` must be in GROUP BY, or in an aggregate function such as max{advice}"),
                 ));
             }
         }

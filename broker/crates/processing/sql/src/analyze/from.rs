@@ -1,49 +1,19 @@
 //! `FROM`, with its joins and `UNNEST`.
 
-use super::functions::positional;
 use super::joins::{check_asof, common_names};
 use super::scope::{Clause, Frame};
-use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of};
+use super::{Entry, Names, Purpose, Relation, Role, refuse_if, span_of};
 use crate::bind::{self, Scope, Typed};
 use crate::columns::{Id, derived_tags, merged_tags};
 use crate::error::Locate;
 use crate::exprs::{row_fields, used_columns};
-use crate::syntax::{is_series, single_ident};
+use crate::syntax::{Factor, FactorKind, alias_parts, positional, single_ident};
 use crate::tree::{Clock, Join, Method, Node, Op, Timing, preserves_right};
 use crate::{OPERATOR_COST, Place, Planner, SqlError};
 use sql_expr::plan::JoinKind;
 use sql_expr::{Expr, Operation, Type};
-use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator, TableFactor, TableVersion};
+use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator};
 use sqlparser::tokenizer::Span;
-
-/// Returns the place for an error in an item of `FROM`.
-fn start_of_factor(factor: &TableFactor, otherwise: Span) -> Span {
-    match factor {
-        TableFactor::Table { name, .. } => name.0.first().and_then(|it| it.as_ident()).map_or(otherwise, |it| it.span),
-        TableFactor::Derived { subquery, .. } => start_of(&subquery.body),
-        TableFactor::UNNEST { array_exprs, .. } => array_exprs.first().map_or(otherwise, span_of),
-        TableFactor::NestedJoin { table_with_joins, .. } => start_of_factor(&table_with_joins.relation, otherwise),
-        TableFactor::MatchRecognize { table, .. } | TableFactor::Pivot { table, .. } => {
-            start_of_factor(table, otherwise)
-        }
-        _ => otherwise,
-    }
-}
-
-/// How the elements of an array become columns.
-struct Elements<'q> {
-    /// Their name without an alias.
-    name: &'q str,
-    alias: Option<&'q ast::TableAlias>,
-    is_numbered: bool,
-}
-
-/// Returns the arguments and the columns of an item of `FROM`, if it is `generate_series`.
-fn series_of(factor: &TableFactor) -> Option<(&[ast::FunctionArg], Elements<'_>)> {
-    let TableFactor::Table { name, alias, args: Some(arguments), with_ordinality, .. } = factor else { return None };
-    let form = Elements { name: "generate_series", alias: alias.as_ref(), is_numbered: *with_ordinality };
-    is_series(name).then_some((&arguments.args, form))
-}
 
 /// Returns the kind of a join, and its constraint unless it is a cross join.
 fn join_kind(operator: &JoinOperator, span: Span) -> Result<(JoinKind, Option<&JoinConstraint>), SqlError> {
@@ -63,36 +33,33 @@ fn join_kind(operator: &JoinOperator, span: Span) -> Result<(JoinKind, Option<&J
 impl<'a> Planner<'a> {
     /// Builds the tree of `FROM`, in which a comma is a cross join.
     pub(super) fn from(&mut self, from: &'a [ast::TableWithJoins], span: Span) -> Result<Relation, SqlError> {
+        let first =
+            from.first().map(|ast::TableWithJoins { relation, joins: _ }| Factor::of(relation, span)).transpose()?;
         // The query of a plugin need not name its topic.
-        let mut left = match (from.first().map(|first| &first.relation), self.request.place) {
-            (None | Some(TableFactor::UNNEST { .. }), Place::Attached { topic, .. }) => {
-                Some(self.topic(&Ident::with_span(span, topic))?)
-            }
-            (Some(first), Place::Attached { topic, .. }) if series_of(first).is_some() => {
-                Some(self.topic(&Ident::with_span(span, topic))?)
-            }
+        let mut left = match (first, self.request.place) {
+            (Some(first), _) if !first.has_elements() => None,
+            (_, Place::Attached { topic, .. }) => Some(self.topic(&Ident::with_span(span, topic))?),
             (None, _) => Some(self.one_row("this SELECT needs FROM and a topic", span)?),
-            (Some(first), _) if matches!(first, TableFactor::UNNEST { .. }) || series_of(first).is_some() => {
+            (Some(first), _) => {
                 let refusal = "UNNEST and generate_series must follow a topic, as in FROM orders, UNNEST(items)";
-                Some(self.one_row(refusal, start_of_factor(first, span))?)
+                Some(self.one_row(refusal, first.span)?)
             }
-            _ => None,
         };
         for (position, ast::TableWithJoins { relation, joins }) in from.iter().enumerate() {
             let has_comma = position > 0;
+            let factor = Factor::of(relation, span)?;
             let mut joined = match left {
-                Some(left) => {
-                    self.join(left, relation, (JoinKind::Inner, None), false, start_of_factor(relation, span))?
-                }
-                None => self.factor(relation, false, start_of_factor(relation, span))?,
+                Some(left) => self.join(left, &factor, (JoinKind::Inner, None), false)?,
+                None => self.factor(&factor, false)?,
             };
             for ast::Join { relation, global: is_asof, join_operator } in joins {
-                let span = start_of_factor(relation, span);
+                let factor = Factor::of(relation, span)?;
+                let span = factor.span;
                 let (kind, constraint) = join_kind(join_operator, span)?;
                 // A comma binds less tightly than JOIN, which changes the results only of these two kinds.
                 let needs_parentheses = has_comma && preserves_right(kind);
                 refuse_if(span, needs_parentheses, "after a comma, RIGHT or FULL JOIN without parentheses")?;
-                joined = self.join(joined, relation, (kind, constraint), *is_asof, span)?;
+                joined = self.join(joined, &factor, (kind, constraint), *is_asof)?;
             }
             left = Some(joined);
         }
@@ -100,58 +67,25 @@ impl<'a> Planner<'a> {
     }
 
     /// Builds the tree of a topic, a window function, a subquery or a join in parentheses.
-    fn factor(&mut self, factor: &'a TableFactor, is_joined: bool, span: Span) -> Result<Relation, SqlError> {
-        let (mut relation, alias) = match factor {
-            TableFactor::Table {
-                name,
-                alias,
-                args,
-                with_hints,
-                version,
-                with_ordinality,
-                partitions,
-                json_path,
-                sample,
-                index_directives,
-                inheritance,
-            } => {
-                refuse(
-                    span,
-                    &[
-                        (version.is_some() && !is_joined, "FOR SYSTEM_TIME AS OF outside of the right side of a join"),
-                        (!with_hints.is_empty() || !index_directives.is_empty(), "a hint after a topic"),
-                        (*with_ordinality, "WITH ORDINALITY without UNNEST"),
-                        (!partitions.is_empty(), "PARTITION after a topic"),
-                        (json_path.is_some(), "a path after a topic"),
-                        (sample.is_some(), "TABLESAMPLE"),
-                        (inheritance.is_some(), "ONLY"),
-                    ],
-                )?;
-                let name = single_ident(name)
-                    .ok_or_else(|| SqlError::at(span, "put the whole name of the topic in one pair of quotes"))?;
-                match args {
-                    Some(arguments) => (self.windowed(name, arguments)?, alias),
-                    None => (self.named(name)?, alias),
-                }
+    fn factor(&mut self, factor: &Factor<'a>, is_joined: bool) -> Result<Relation, SqlError> {
+        let span = factor.span;
+        refuse_if(
+            span,
+            factor.as_of.is_some() && !is_joined,
+            "FOR SYSTEM_TIME AS OF outside of the right side of a join",
+        )?;
+        let mut relation = match factor.kind {
+            FactorKind::Named(name) => self.named(name)?,
+            FactorKind::Function(name, arguments) => self.windowed(name, arguments)?,
+            FactorKind::Subquery { query, is_lateral } => {
+                self.query(query, if is_lateral && is_joined { Purpose::Lateral } else { Purpose::Subquery })?
             }
-            TableFactor::Derived { lateral, subquery, alias, sample } => {
-                refuse_if(span, sample.is_some(), "TABLESAMPLE")?;
-                let purpose = if *lateral && is_joined { Purpose::Lateral } else { Purpose::Subquery };
-                (self.query(subquery, purpose)?, alias)
+            FactorKind::Joins(joins) => self.from(std::slice::from_ref(joins), span)?,
+            FactorKind::Unnest(_) | FactorKind::Series(_) => {
+                return Err(SqlError::unsupported(span, "UNNEST or generate_series at this place"));
             }
-            TableFactor::NestedJoin { table_with_joins, alias } => {
-                (self.from(std::slice::from_ref(table_with_joins), span)?, alias)
-            }
-            TableFactor::MatchRecognize { .. } => {
-                let advice = "compare a row with earlier ones by lag(…) OVER, or write an aggregate plugin";
-                return Err(SqlError::at(span, format!("MATCH_RECOGNIZE is not supported; {advice}")));
-            }
-            TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } => {
-                return Err(SqlError::unsupported(span, "PIVOT or UNPIVOT"));
-            }
-            _ => return Err(SqlError::unsupported(span, "a table function other than UNNEST and the windows")),
         };
-        relation.names.rename(alias.as_ref())?;
+        relation.names.rename(factor.names)?;
         Ok(relation)
     }
 
@@ -159,38 +93,34 @@ impl<'a> Planner<'a> {
     fn join(
         &mut self,
         mut left: Relation,
-        factor: &'a TableFactor,
+        factor: &Factor<'a>,
         (kind, constraint): (JoinKind, Option<&JoinConstraint>),
         is_asof: bool,
-        span: Span,
     ) -> Result<Relation, SqlError> {
+        let span = factor.span;
         self.count_size(OPERATOR_COST, 0, span)?;
         if is_asof {
             check_asof(factor, kind, constraint, span)?;
         }
-        if let TableFactor::UNNEST { alias, array_exprs, with_offset, with_ordinality, with_offset_alias: _ } = factor {
-            refuse(span, &[(*with_offset, "WITH OFFSET"), (preserves_right(kind), "RIGHT or FULL JOIN with UNNEST")])?;
-            let [array] = array_exprs.as_slice() else {
-                return Err(SqlError::unsupported(span, "UNNEST of several arrays"));
-            };
+        if let FactorKind::Unnest(array) = factor.kind {
+            refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with UNNEST")?;
             let mut frame = Frame::new(left.names.clone());
             let array = (self.bind(&mut frame, Clause::From, array)?, span_of(array));
-            let form = Elements { name: "unnest", alias: alias.as_ref(), is_numbered: *with_ordinality };
-            self.unnest(&mut left, &frame, array, form, kind == JoinKind::Left)?;
+            self.unnest(&mut left, &frame, array, factor, kind == JoinKind::Left)?;
             return self.filter_joined(left, (kind, constraint), "UNNEST", span);
         }
-        if let Some((arguments, form)) = series_of(factor) {
+        if let FactorKind::Series(arguments) = factor.kind {
             refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with generate_series")?;
             let mut frame = Frame::new(left.names.clone());
             let array = self.resolver(&mut frame, Clause::From).series(&positional(arguments, span)?, span)?;
-            self.unnest(&mut left, &frame, (array, span), form, kind == JoinKind::Left)?;
+            self.unnest(&mut left, &frame, (array, span), factor, kind == JoinKind::Left)?;
             return self.filter_joined(left, (kind, constraint), "UNNEST", span);
         }
 
         self.refuse_if_attached(span, "a join")?;
         // Without LATERAL the right side cannot use the left one, but must not take its name for an undeclared field.
         self.outer.push(left.names.clone());
-        let mut right = self.factor(factor, true, span)?;
+        let mut right = self.factor(factor, true)?;
         self.outer.pop();
         let mut tables: Vec<_> = right.names.entries.iter().filter_map(|entry| entry.table.as_ref()).collect();
         tables.dedup();
@@ -259,14 +189,11 @@ impl<'a> Planner<'a> {
         &mut self,
         left: &mut Relation,
         right: &Relation,
-        factor: &TableFactor,
+        factor: &Factor,
         kind: JoinKind,
         span: Span,
     ) -> Result<Method, SqlError> {
-        let TableFactor::Table { version: Some(version), .. } = factor else { return Ok(Method::Regular) };
-        let TableVersion::ForSystemTimeAsOf(time) = version else {
-            return Err(SqlError::unsupported(span, "a version other than FOR SYSTEM_TIME AS OF"));
-        };
+        let Some(time) = factor.as_of else { return Ok(Method::Regular) };
         refuse_if(span, preserves_right(kind), "RIGHT or FULL JOIN with FOR SYSTEM_TIME AS OF")?;
         if super::windows::call_of(time, &["PROCTIME"])?.is_some_and(|call| call.arguments.is_empty()) {
             return Ok(Method::LookUp);
@@ -376,25 +303,28 @@ impl<'a> Planner<'a> {
         left: &mut Relation,
         frame: &Frame<'a>,
         (value, span): (Typed, Span),
-        Elements { name, alias, is_numbered }: Elements,
+        factor: &Factor,
         is_outer: bool,
     ) -> Result<(), SqlError> {
         let (Typed { expr: array, tags, .. }, ty) = self.array(value, span)?;
         frame.prepare(&mut left.node, &array, &mut self.columns);
-        let name = alias.map_or(name, |alias| &alias.name.value);
+        let alias = factor.names.map(alias_parts).transpose()?;
+        let function = if matches!(factor.kind, FactorKind::Series(_)) { "generate_series" } else { "unnest" };
+        let name = alias.as_ref().map_or(function, |(name, _)| name.value.as_str());
+        let is_numbered = factor.is_numbered;
         let element = self.columns.add(name, ty, tags, self.columns.fingerprint("unnest", [&array]));
         let number = self.columns.add_ordinality(&array);
         left.node.ops.push(Op::Unnest { array, element, number, is_outer });
 
         // The fields of a row become columns, unless the alias has one name for the whole of it.
-        let is_whole = alias.is_some_and(|alias| alias.columns.len() == 1 + usize::from(is_numbered));
+        let is_whole = alias.as_ref().is_some_and(|(_, columns)| columns.len() == 1 + usize::from(is_numbered));
         let fields = if is_whole { Vec::new() } else { self.fields_of(&mut left.node, element) };
         let mut names = Names::default();
         names.entries.push(Entry::new(name, element, if fields.is_empty() { Role::Plain } else { Role::Pseudo }, span));
         for id in fields.into_iter().chain(is_numbered.then_some(number)) {
             names.entries.push(Entry::new(&self.columns[id].name, id, Role::Plain, span));
         }
-        names.rename(alias)?;
+        names.rename(factor.names)?;
         left.names = left.names.joined(&names);
         Ok(())
     }

@@ -2,71 +2,40 @@
 
 use super::deferred::{Deferred, DeferredKind};
 use super::scope::{Clause, GroupWindow, Resolver};
-use super::{over, refuse, span_of};
+use super::{over, span_of};
 use crate::bind::{self, BoundAggregate, Tags, Typed};
 use crate::error::Locate;
 use crate::exprs::{TRUE, untyped};
-use crate::syntax::{WINDOW_FUNCTIONS, refers_to, single_ident};
+use crate::syntax::{Call, CallPart, WINDOW_FUNCTIONS, refers_to};
 use crate::{Place, Signature, SqlError, Stage};
 use sql_expr::plan::{AggregateCall, RecordPart};
 use sql_expr::{Direction, Expr, Type, Value};
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
+use sqlparser::ast;
 use sqlparser::tokenizer::Span;
-
-/// Returns the arguments of a call that has no clause, except perhaps `OVER`.
-pub(super) fn plain_arguments(function: &ast::Function, span: Span) -> Result<Vec<&ast::Expr>, SqlError> {
-    let ast::Function { parameters, args, within_group, filter, null_treatment, name: _, over: _, uses_odbc_syntax: _ } =
-        function;
-    refuse(
-        span,
-        &[
-            (!matches!(parameters, FunctionArguments::None), "a second list of arguments"),
-            (!within_group.is_empty(), "WITHIN GROUP for this function"),
-            (filter.is_some(), "FILTER for this function"),
-            (matches!(null_treatment, Some(ast::NullTreatment::IgnoreNulls)), "IGNORE NULLS"),
-        ],
-    )?;
-    match args {
-        FunctionArguments::None => Ok(Vec::new()),
-        FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment: None, args, clauses })
-            if clauses.is_empty() =>
-        {
-            positional(args, span)
-        }
-        _ => Err(SqlError::unsupported(span, "DISTINCT or another clause in the arguments of this function")),
-    }
-}
-
-/// Returns the expressions of arguments. Fails for `*` and for a named argument.
-pub(super) fn positional(arguments: &[FunctionArg], span: Span) -> Result<Vec<&ast::Expr>, SqlError> {
-    let values = arguments.iter().map(|argument| match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Ok(value),
-        FunctionArg::Unnamed(_) => Err(SqlError::unsupported(span, "`*` as an argument of this function")),
-        _ => Err(SqlError::unsupported(span, "a named argument")),
-    });
-    values.collect()
-}
 
 impl<'a> Resolver<'_, 'a> {
     /// Binds a call, unless it is of an ordinary function.
-    pub(super) fn function(&mut self, function: &ast::Function, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
-        let Some(written) = single_ident(&function.name) else { return Ok(None) };
+    pub(super) fn function(&mut self, function: &Call, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
+        let Some(written) = function.ident else { return Ok(None) };
         let name = written.value.to_ascii_lowercase();
         let span = written.span;
-        if let Some(window) = &function.over {
+        if let Some(window) = function.window {
             return self.over(function, &name, window, span).map(Some);
         }
         // A function plugin hides a built-in function with the same name.
         let plugins = &self.planner.request.catalog.functions;
         if let Some((name, signature)) = plugins.iter().find(|(name, _)| refers_to(written, name)) {
-            return self.plugin(name, signature, &plain_arguments(function, span)?, guard, span).map(Some);
+            return self.plugin(name, signature, &function.values(&[])?, guard, span).map(Some);
         }
         let value = match name.as_str() {
             _ if bind::is_aggregate(&name) => return self.group_aggregate(function, &name, span).map(Some),
             "unnest" | "explode" | "generate_series" => {
-                return self.unnest(&name, &plain_arguments(function, span)?, guard, span).map(Some);
+                return self.unnest(&name, &function.values(&[])?, guard, span).map(Some);
             }
-            "grouping" => return self.grouping(&plain_arguments(function, span)?, span).map(Some),
+            "grouping" => return self.grouping(&function.values(&[])?, span).map(Some),
+            "rank" | "dense_rank" if function.has(CallPart::WithinGroup) => {
+                Err(format!("{name} with WITHIN GROUP is not supported; count the rows before the value with FILTER"))
+            }
             _ if over::NAMES.contains(&name.as_str()) => Err(format!("{name} needs OVER (PARTITION BY … ORDER BY …)")),
             "current_user" | "session_user" => self.caller("current_user", &Type::Text, &RecordPart::CallerName),
             "current_principal" => self.caller(&name, &Type::Text, &RecordPart::CallerPrincipal),
@@ -80,7 +49,11 @@ impl<'a> Resolver<'_, 'a> {
         };
         let value = value.at(span)?;
         // The functions that have not returned above take no arguments.
-        match plain_arguments(function, span)?.first() {
+        match function.values(&[])?.first() {
+            Some(argument) if name.contains("time") && name != "proctime" => Err(SqlError::at(
+                span_of(argument),
+                format!("a precision for {name} is not supported; cast its result"),
+            )),
             Some(argument) => Err(SqlError::at(span_of(argument), format!("{name} takes no arguments"))),
             None => Ok(Some(value)),
         }
@@ -126,12 +99,7 @@ impl<'a> Resolver<'_, 'a> {
     }
 
     /// Binds `TUMBLE_START` and its like.
-    fn group_window_column(
-        &mut self,
-        function: &ast::Function,
-        name: &str,
-        span: Span,
-    ) -> Result<Option<Typed>, SqlError> {
+    fn group_window_column(&mut self, function: &Call, name: &str, span: Span) -> Result<Option<Typed>, SqlError> {
         let Some((kind, part @ ("START" | "END" | "ROWTIME" | "PROCTIME"))) = name.split_once('_') else {
             return Ok(None);
         };
@@ -139,7 +107,7 @@ impl<'a> Resolver<'_, 'a> {
             return Ok(None);
         }
         let mut arguments = Vec::new();
-        for argument in plain_arguments(function, span)? {
+        for argument in function.values(&[])? {
             arguments.push(bind::bind(argument, &mut self.within(Clause::InAggregate))?.expr);
         }
         let is_same =
@@ -201,7 +169,7 @@ impl<'a> Resolver<'_, 'a> {
     }
 
     /// Binds an aggregate function without `OVER`.
-    fn group_aggregate(&mut self, function: &ast::Function, name: &str, span: Span) -> Result<Typed, SqlError> {
+    fn group_aggregate(&mut self, function: &Call, name: &str, span: Span) -> Result<Typed, SqlError> {
         self.planner.refuse_if_attached(span, name)?;
         let problem = match self.clause {
             Clause::Where => "cannot be in WHERE; use HAVING",
@@ -221,21 +189,28 @@ impl<'a> Resolver<'_, 'a> {
     /// values if the call names none. In a group, it is that of their records.
     pub(super) fn aggregate(
         &mut self,
-        function: &ast::Function,
+        function: &Call,
         order: &[(Typed, Direction)],
         span: Span,
     ) -> Result<(AggregateCall, Vec<Typed>, BoundAggregate), SqlError> {
-        let of_records = ["_timestamp", "_offset"].into_iter().filter_map(|name| self.frame.names.first(name));
-        let of_records = of_records.chain(self.frame.ordinalities.iter().copied());
-        let of_records = of_records.map(|id| (self.planner.columns.typed(id), Direction::default()));
-        let order =
-            if order.is_empty() && self.clause == Clause::InAggregate { of_records.collect() } else { order.to_vec() };
+        let order = if order.is_empty() && self.clause == Clause::InAggregate {
+            self.order_of_records()
+        } else {
+            order.to_vec()
+        };
         let bound = bind::aggregate(function, &order, self)?;
         let mut inputs = vec![bound.filter.clone().unwrap_or(untyped(TRUE))];
         inputs.extend(bound.argument.clone());
         self.planner.count_size(1, inputs.iter().map(|input| input.expr.size()).sum(), span)?;
         let (function, is_distinct) = (bound.function.clone(), bound.is_distinct);
         Ok((AggregateCall { function, argument: None, filter: None, is_distinct }, inputs, bound))
+    }
+
+    /// Returns the order of the records that the rows are from.
+    pub(super) fn order_of_records(&self) -> Vec<(Typed, Direction)> {
+        let ids = ["_timestamp", "_offset"].into_iter().filter_map(|name| self.frame.names.first(name));
+        let ids = ids.chain(self.frame.ordinalities.iter().copied());
+        ids.map(|id| (self.planner.columns.typed(id), Direction::default())).collect()
     }
 
     /// Binds `grouping`, whose value the aggregate knows.

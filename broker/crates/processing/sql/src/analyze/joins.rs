@@ -5,26 +5,23 @@ use crate::bind::{Tags, Typed};
 use crate::choose::tie_breaker;
 use crate::columns::without_repeats;
 use crate::exprs::{TRUE, compare, is_not_null, untyped};
-use crate::syntax::refers_to;
+use crate::syntax::{Factor, FactorKind, refers_to};
 use crate::tree::{Core, Join, KeyedKind, Method, preserves_right};
 use crate::{Planner, SqlError};
 use sql_expr::plan::{JoinKind, OverCall, SortKey};
 use sql_expr::{Comparison, Expr, Operation, Type};
-use sqlparser::ast::{Ident, JoinConstraint, TableFactor};
+use sqlparser::ast::{Ident, JoinConstraint};
 use sqlparser::tokenizer::Span;
 
 /// Refuses what cannot be combined with `ASOF`.
 pub(super) fn check_asof(
-    factor: &TableFactor,
+    factor: &Factor,
     kind: JoinKind,
     constraint: Option<&JoinConstraint>,
     span: Span,
 ) -> Result<(), SqlError> {
-    let is_plain = match factor {
-        TableFactor::Table { name, version, .. } => version.is_none() && !crate::syntax::is_series(name),
-        TableFactor::Derived { lateral, .. } => !lateral,
-        other => !matches!(other, TableFactor::UNNEST { .. }),
-    };
+    let is_lateral = matches!(factor.kind, FactorKind::Subquery { is_lateral: true, .. });
+    let is_plain = factor.as_of.is_none() && !factor.has_elements() && !is_lateral;
     refuse(
         span,
         &[

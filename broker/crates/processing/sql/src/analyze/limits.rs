@@ -13,14 +13,14 @@ use sqlparser::ast::{self, LimitClause};
 use sqlparser::tokenizer::Span;
 
 impl Planner<'_> {
-    /// Sets the offset and the limit of a relation, and returns where they are written.
+    /// Sets the offset and the limit of a relation, and returns where they are written, and whether ties count.
     pub(super) fn read_limit(
         &mut self,
         relation: &mut Relation,
         clause: Option<&LimitClause>,
         fetch: Option<&ast::Fetch>,
         span: Span,
-    ) -> Result<Option<Span>, SqlError> {
+    ) -> Result<(Option<Span>, bool), SqlError> {
         let (mut limit, offset) = match clause {
             None => (None, None),
             Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
@@ -29,19 +29,25 @@ impl Planner<'_> {
                 (limit.as_ref(), offset.as_ref().map(|ast::Offset { value, rows: _ }| value))
             }
         };
-        if let Some(ast::Fetch { with_ties: _, percent, quantity }) = fetch {
+        let mut has_ties = false;
+        if let Some(ast::Fetch { with_ties, percent, quantity }) = fetch {
+            has_ties = *with_ties;
             refuse(span, &[(*percent, "PERCENT"), (limit.is_some(), "LIMIT with FETCH")])?;
             // FETCH without a number means one row.
             relation.limit = Some(1);
             limit = quantity.as_ref();
         }
+        // Null means no limit, and no offset.
+        let is_count = |count: &&ast::Expr| {
+            !matches!(count, ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Null, span: _ }))
+        };
         if let Some(limit) = limit {
-            relation.limit = Some(self.row_count(limit)?);
+            relation.limit = is_count(&limit).then(|| self.row_count(limit)).transpose()?;
         }
-        if let Some(offset) = offset {
+        if let Some(offset) = offset.filter(is_count) {
             relation.offset = self.row_count(offset)?;
         }
-        Ok(limit.or(offset).map(span_of).or(fetch.map(|_| span)))
+        Ok((limit.or(offset).map(span_of).or(fetch.map(|_| span)), has_ties))
     }
 
     /// Returns the value of a constant number of rows.

@@ -1,6 +1,7 @@
 //! Resolves the names and types of a parsed query, and builds its tree.
 //!
-//! Each struct of the parser is destructured fully, so a clause that a later version adds cannot be ignored.
+//! Each struct of the parser is destructured fully, here or in [`crate::syntax`], so a clause that a later version adds cannot
+//! be ignored. A test holds that rule.
 
 mod constants;
 mod deferred;
@@ -9,6 +10,7 @@ mod functions;
 mod grouping;
 mod items;
 mod joins;
+mod keys;
 mod limits;
 mod names;
 mod over;
@@ -16,9 +18,11 @@ mod scope;
 mod select;
 mod sets;
 mod sources;
+mod spelling;
 mod subqueries;
 mod windows;
 
+use crate::syntax::{QueryClauses, SelectClauses, sorted_value};
 use crate::tree::Node;
 use crate::{Place, Planner, SqlError};
 pub(crate) use items::sort_key;
@@ -26,7 +30,7 @@ pub(crate) use names::{Entry, Names, Role};
 pub(crate) use over::columns_of as over_columns;
 use sql_expr::Expr;
 use sql_expr::plan::SortKey;
-use sqlparser::ast::{self, Distinct, OrderByKind, SetExpr};
+use sqlparser::ast::{self, Distinct, SetExpr};
 use sqlparser::tokenizer::Span;
 
 /// Rows with named columns.
@@ -89,64 +93,44 @@ fn span_of(expr: &ast::Expr) -> Span {
 }
 
 /// Returns the place for an error in a query, which is its first `SELECT`.
-fn start_of(body: &SetExpr) -> Span {
-    match body {
-        SetExpr::Select(select) => select.select_token.0.span,
-        SetExpr::Query(query) => start_of(&query.body),
-        SetExpr::SetOperation { left, .. } => start_of(left),
-        SetExpr::Values(values) => values.rows.first().and_then(|row| row.first()).map_or(Span::empty(), span_of),
+fn start_of(query: &ast::Query) -> Span {
+    start_of_rows(QueryClauses::of(query).rows)
+}
+
+fn start_of_rows(rows: &SetExpr) -> Span {
+    match rows {
+        SetExpr::Select(select) => SelectClauses::of(select).span,
+        SetExpr::Query(query) => start_of(query),
+        SetExpr::SetOperation { left, op: _, set_quantifier: _, right: _ } => start_of_rows(left),
+        SetExpr::Values(ast::Values { rows, explicit_row: _, value_keyword: _ }) => {
+            rows.first().and_then(|row| row.first()).map_or(Span::empty(), span_of)
+        }
         _ => Span::empty(),
     }
 }
 
 /// Returns true if a query has an order, but no limit.
 fn is_only_sorted(query: &ast::Query) -> bool {
-    let is_sorted = query.order_by.is_some() || matches!(&*query.body, SetExpr::Query(inner) if is_only_sorted(inner));
-    is_sorted && query.limit_clause.is_none() && query.fetch.is_none()
+    let query = QueryClauses::of(query);
+    let is_sorted = !query.order.is_empty() || matches!(query.rows, SetExpr::Query(inner) if is_only_sorted(inner));
+    is_sorted && !query.is_limited()
 }
 
 impl<'a> Planner<'a> {
     /// Builds the tree of a query, with its `WITH`, `ORDER BY` and `LIMIT`.
     pub(crate) fn query(&mut self, query: &'a ast::Query, purpose: Purpose) -> Result<Relation, SqlError> {
-        let ast::Query {
-            with,
-            body,
-            order_by,
-            limit_clause,
-            fetch,
-            locks,
-            for_clause,
-            settings,
-            format_clause,
-            pipe_operators,
-        } = query;
-        let span = start_of(body);
-        refuse(
-            span,
-            &[
-                (!locks.is_empty(), "FOR UPDATE or FOR SHARE"),
-                (for_clause.is_some(), "FOR XML, JSON or BROWSE"),
-                (settings.is_some(), "SETTINGS"),
-                (format_clause.is_some(), "FORMAT"),
-                (!pipe_operators.is_empty(), "the operator |>"),
-            ],
-        )?;
-        let order = match order_by {
-            None => &[],
-            Some(ast::OrderBy { kind: OrderByKind::Expressions(order), interpolate: None }) => order.as_slice(),
-            Some(_) => return Err(SqlError::unsupported(span, "ORDER BY with ALL or INTERPOLATE")),
-        };
+        let span = start_of(query);
+        let clauses = QueryClauses::of(query).checked(span)?;
+        let QueryClauses { definitions, rows, order, limit, first_rows, .. } = clauses;
 
         let outer_definitions = self.definitions.len();
-        if let Some(with) = with {
+        if let Some(with) = definitions {
             self.define(with)?;
         }
-        let mut relation = match &**body {
+        let mut relation = match rows {
             // The ORDER BY of a SELECT can use columns that are not selected. Any other one sees only the results.
             SetExpr::Select(select) => self.select(select, order, purpose)?,
-            SetExpr::Query(inner) if order.is_empty() && limit_clause.is_none() && fetch.is_none() => {
-                self.query(inner, purpose)?
-            }
+            SetExpr::Query(inner) if order.is_empty() && !clauses.is_limited() => self.query(inner, purpose)?,
             SetExpr::Query(inner) if order.is_empty() && is_only_sorted(inner) => {
                 let message =
                     "LIMIT does not see an ORDER BY in parentheses; write both within them, or both after them";
@@ -159,16 +143,16 @@ impl<'a> Planner<'a> {
         };
         self.check_unused(outer_definitions)?;
 
-        let order_span = order.first().map(|first| span_of(&first.expr));
-        let limit_span = self.read_limit(&mut relation, limit_clause.as_ref(), fetch.as_ref(), span)?;
+        let order_span = order.first().map(|first| span_of(sorted_value(first)));
+        let (limit_span, has_ties) = self.read_limit(&mut relation, limit, first_rows, span)?;
         if let Some(span) = order_span.or(limit_span) {
             self.refuse_if_attached(span, "ORDER BY or LIMIT")?;
-            let distinct = if let SetExpr::Select(select) = &**body { select.distinct.as_ref() } else { None };
+            let distinct = if let SetExpr::Select(select) = rows { SelectClauses::of(select).duplicates } else { None };
             if relation.limit.is_some() || relation.offset > 0 {
                 // Such a subquery keeps its duplicates, because they do not change whether a row exists.
                 let has_duplicates = matches!(distinct, Some(Distinct::Distinct)) && !relation.correlated.is_empty();
                 refuse_if(span, has_duplicates, "in a subquery that uses outer columns, DISTINCT with LIMIT")?;
-                self.apply_limit(&mut relation, purpose, fetch.as_ref().is_some_and(|it| it.with_ties), span)?;
+                self.apply_limit(&mut relation, purpose, has_ties, span)?;
             } else {
                 let chooses_rows = matches!(distinct, Some(Distinct::On(_)));
                 self.apply_unlimited_order(&mut relation, purpose, chooses_rows, span);
@@ -183,12 +167,12 @@ impl<'a> Planner<'a> {
             SetExpr::Select(select) => self.select(select, &[], Purpose::Subquery),
             SetExpr::Query(query) => self.query(query, Purpose::Subquery),
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
-                let span = start_of(right);
+                let span = start_of_rows(right);
                 self.refuse_if_attached(span, &op.to_string())?;
                 let sides = [self.body(left)?, self.body(right)?];
                 self.set_operation(*op, *set_quantifier, sides, span)
             }
-            SetExpr::Values(values) => self.values(values, start_of(body)),
+            SetExpr::Values(values) => self.values(values, start_of_rows(body)),
             _ => Err(SqlError::unsupported(Span::empty(), "a statement other than SELECT")),
         }
     }

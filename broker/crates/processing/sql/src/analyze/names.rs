@@ -1,11 +1,10 @@
 //! The names of a relation's columns, and how a written name finds its column.
 
-use super::refuse_if;
 use crate::SqlError;
 use crate::columns::Id;
 use crate::error::suggestion;
-use crate::syntax::{ROW_TIME, refers_to};
-use sqlparser::ast::{Ident, TableAlias, TableAliasColumnDef};
+use crate::syntax::{ROW_TIME, alias_parts, refers_to};
+use sqlparser::ast::{Ident, TableAlias};
 use sqlparser::tokenizer::Span;
 
 /// The names of the parts of a record.
@@ -13,6 +12,9 @@ pub(super) const PSEUDO_COLUMNS: [&str; 6] = ["_key", "_value", "_headers", "_ti
 
 /// The name of an entry for undeclared fields that the query can name.
 pub(super) const ANY_FIELD: &str = "*";
+
+/// The name of an entry for the fields of an undeclared column.
+pub(super) const NESTED_FIELDS: &str = ".*";
 
 /// The columns of a relation, in the order of `*`.
 #[derive(Clone, Debug, Default)]
@@ -125,6 +127,14 @@ impl Names {
 
     /// Returns the error for a name that no column has, with the most specific advice that applies.
     pub fn unknown_column(&self, table: Option<&Ident>, name: &Ident) -> SqlError {
+        if table.is_none() && self.has_table(name) {
+            let problem =
+                format!("`{}` is a topic or a subquery, and its whole row as a value is not supported", name.value);
+            return SqlError::at(
+                name.span,
+                format!("{problem}; name its columns, as in ROW(a, b) or JSON_OBJECT('a' VALUE a)"),
+            );
+        }
         let mut advice = suggestion(&name.value, self.entries_of(table).map(|entry| entry.name.as_str()));
         if advice.is_empty() {
             let visible = self.entries_of(table).filter(|entry| entry.role != Role::Pseudo && !entry.is_undeclared());
@@ -163,12 +173,10 @@ impl Names {
 
     /// Applies `AS name (columns)`.
     pub fn rename(&mut self, alias: Option<&TableAlias>) -> Result<(), SqlError> {
-        let Some(TableAlias { name, columns, at, explicit: _ }) = alias else { return Ok(()) };
-        refuse_if(name.span, at.is_some(), "AT after an alias")?;
+        let Some((name, columns)) = alias.map(alias_parts).transpose()? else { return Ok(()) };
         self.set_table(&name.value);
         let mut entries = self.entries.iter_mut().filter(|entry| entry.role != Role::Pseudo);
-        for TableAliasColumnDef { name, data_type } in columns {
-            refuse_if(name.span, data_type.is_some(), "a type in an alias")?;
+        for name in columns {
             let Some(entry) = entries.next().filter(|entry| !entry.is_undeclared()) else {
                 return Err(SqlError::at(
                     name.span,

@@ -1,20 +1,21 @@
 //! The functions with `OVER`, and their frames.
 
 use super::deferred::{Deferred, DeferredKind};
-use super::functions::plain_arguments;
 use super::items::sort_key;
 use super::scope::{Clause, Resolver};
 use super::{refuse_if, span_of};
 use crate::SqlError;
 use crate::bind::{self, Finish, Tags, Typed};
 use crate::columns::{Id, merged_tags};
+use crate::dialect::Dialect;
 use crate::error::Locate;
 use crate::exprs::TRUE;
-use crate::syntax::refers_to;
+use crate::syntax::{Call, CallPart, refers_to, sorted_value};
 use sql_expr::plan::{AggregateCall, Bound, Frame, OverCall, SortKey};
 use sql_expr::{Direction, Type, Value};
 use sqlparser::ast::{self, WindowFrameBound, WindowFrameUnits};
 use sqlparser::tokenizer::Span;
+use std::collections::BTreeSet;
 
 /// Maximum number of rows by which a function looks back or ahead.
 const MAX_DISTANCE: usize = 1000;
@@ -70,11 +71,55 @@ pub(crate) fn columns_of(call: &mut OverCall) -> Vec<&mut Id> {
     }
 }
 
+/// What `OVER` says, with the parts that it takes from a named window.
+struct Specification<'a> {
+    keys: &'a [ast::Expr],
+    order: &'a [ast::OrderByExpr],
+    frame: Option<&'a ast::WindowFrame>,
+}
+
+impl<'a> Specification<'a> {
+    fn of(written: &'a ast::WindowSpec, definitions: &'a [ast::NamedWindowDefinition]) -> Result<Self, SqlError> {
+        let ast::WindowSpec { window_name, partition_by, order_by, window_frame } = written;
+        let own = Self { keys: partition_by, order: order_by, frame: window_frame.as_ref() };
+        let Some(name) = window_name else { return Ok(own) };
+        let base = Self::named(name, definitions)?;
+        if !own.keys.is_empty() || base.frame.is_some() || !own.order.is_empty() && !base.order.is_empty() {
+            let rule = "can only add an order or a frame to a window that has no frame";
+            return Err(SqlError::at(name.span, format!("a window that extends `{}` {rule}", name.value)));
+        }
+        Ok(Self { keys: base.keys, order: if own.order.is_empty() { base.order } else { own.order }, frame: own.frame })
+    }
+
+    /// A definition sees only those before it.
+    fn named(name: &ast::Ident, mut definitions: &'a [ast::NamedWindowDefinition]) -> Result<Self, SqlError> {
+        while let [earlier @ .., ast::NamedWindowDefinition(defined, window)] = definitions {
+            match window {
+                _ if !refers_to(name, &defined.value) => definitions = earlier,
+                ast::NamedWindowExpr::WindowSpec(written) => return Self::of(written, earlier),
+                ast::NamedWindowExpr::NamedWindow(other) => return Self::named(other, earlier),
+            }
+        }
+        Err(SqlError::at(name.span, format!("no WINDOW clause defines `{}` before this use", name.value)))
+    }
+}
+
+/// Fails if `WINDOW` defines a name twice.
+pub(super) fn check_window_names(definitions: &[ast::NamedWindowDefinition]) -> Result<(), SqlError> {
+    let mut names = BTreeSet::new();
+    for ast::NamedWindowDefinition(name, _) in definitions {
+        if !names.insert(name.value.to_ascii_lowercase()) {
+            return Err(SqlError::at(name.span, format!("WINDOW defines `{}` twice", name.value)));
+        }
+    }
+    Ok(())
+}
+
 impl Resolver<'_, '_> {
     /// Binds a function with `OVER`.
     pub(super) fn over(
         &mut self,
-        function: &ast::Function,
+        function: &Call,
         name: &str,
         window: &ast::WindowType,
         span: Span,
@@ -84,24 +129,19 @@ impl Resolver<'_, '_> {
         if !matches!(self.clause, Clause::Select | Clause::AfterSelect) {
             return Err(SqlError::at(span, "a function with OVER cannot be here; use QUALIFY, or a subquery"));
         }
-        let ast::WindowSpec { window_name, partition_by, order_by, window_frame } = match window {
-            ast::WindowType::WindowSpec(written) => written,
-            ast::WindowType::NamedWindow(name) => {
-                match self.frame.named_windows.iter().find(|it| refers_to(name, &it.0.value)) {
-                    Some(ast::NamedWindowDefinition(_, ast::NamedWindowExpr::WindowSpec(defined))) => defined,
-                    _ => return Err(SqlError::at(name.span, format!("no WINDOW clause defines `{}`", name.value))),
-                }
-            }
+        let Specification { keys: partition_by, order: order_by, frame } = match window {
+            ast::WindowType::WindowSpec(written) => Specification::of(written, self.frame.named_windows)?,
+            ast::WindowType::NamedWindow(name) => Specification::named(name, self.frame.named_windows)?,
         };
-        refuse_if(span, window_name.is_some(), "a window that extends another one")?;
+        let dialect = self.planner.dialect;
 
         let mut inner = self.within(Clause::InOver);
-        let keys = partition_by.iter().chain(order_by.iter().map(|key| &key.expr));
+        let keys = partition_by.iter().chain(order_by.iter().map(sorted_value));
         let mut inputs = keys.map(|key| bind::bind(key, &mut inner)).collect::<Result<Vec<_>, _>>()?;
-        let order: Vec<SortKey> = order_by.iter().map(sort_key).collect::<Result<_, _>>()?;
+        let order: Vec<SortKey> = order_by.iter().map(|key| sort_key(key, dialect)).collect::<Result<_, _>>()?;
         let sorted = inputs.iter().skip(partition_by.len()).cloned().zip(order.iter().map(|key| key.direction()));
         let BoundCall { call, arguments, ty, tags, finish } =
-            inner.over_function(function, name, (&Vec::from_iter(sorted), window_frame.as_ref()), span)?;
+            inner.over_function(function, name, (&Vec::from_iter(sorted), frame), span)?;
         inputs.extend(arguments);
         let kind = DeferredKind::Over { keys: partition_by.len(), order, call };
         let result = self.defer(name, ty, tags, Deferred { kind, inputs, span });
@@ -110,16 +150,22 @@ impl Resolver<'_, '_> {
 
     fn over_function(
         &mut self,
-        function: &ast::Function,
+        function: &Call,
         name: &str,
         (order, frame): (&Order, Option<&ast::WindowFrame>),
         span: Span,
     ) -> Result<BoundCall, SqlError> {
         let usage = |arguments| Err(SqlError::at(span, format!("{name} takes {arguments}")));
-        if bind::is_aggregate(name) && !matches!(name, "first_value" | "last_value") {
-            return self.over_aggregate(function, order, frame, span);
+        let is_of_one_row = matches!(name, "first_value" | "last_value");
+        if bind::is_aggregate(name) && !is_of_one_row {
+            return self.over_aggregate(function, order, order, frame, span);
         }
-        match (name, plain_arguments(function, span)?.as_slice()) {
+        // In Flink these two skip nulls, as the aggregates with their names do.
+        if is_of_one_row && self.planner.dialect == Dialect::Flink && !function.has(CallPart::RespectNulls) {
+            let order_of_values = [order, self.order_of_records().as_slice()].concat();
+            return self.over_aggregate(function, order, &order_of_values, frame, span);
+        }
+        match (name, function.values(&[CallPart::Over, CallPart::RespectNulls])?.as_slice()) {
             ("row_number", []) => Ok(BoundCall::counting(OverCall::RowNumber)),
             ("rank", []) => Ok(BoundCall::counting(OverCall::Rank)),
             ("dense_rank", []) => Ok(BoundCall::counting(OverCall::DenseRank)),
@@ -142,12 +188,13 @@ impl Resolver<'_, '_> {
 
     fn over_aggregate(
         &mut self,
-        function: &ast::Function,
+        function: &Call,
         order: &Order,
+        order_of_values: &Order,
         frame: Option<&ast::WindowFrame>,
         span: Span,
     ) -> Result<BoundCall, SqlError> {
-        let (mut call, mut arguments, bound) = self.aggregate(function, order, span)?;
+        let (mut call, mut arguments, bound) = self.aggregate(function, order_of_values, span)?;
         refuse_if(span, call.is_distinct, "DISTINCT with OVER")?;
         call.filter = bound.filter.filter(|filter| filter.expr != TRUE).map(|_| 0);
         call.argument = bound.argument.map(|_| 1);

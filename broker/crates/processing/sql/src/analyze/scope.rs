@@ -5,8 +5,9 @@ use super::subqueries::Subquery;
 use super::{Entry, Names, span_of};
 use crate::bind::{self, Scope, Tags, Typed};
 use crate::columns::{Id, Window};
+use crate::dialect::Dialect;
 use crate::exprs::without_implicit_cast;
-use crate::syntax::refers_to;
+use crate::syntax::{Call, refers_to};
 use crate::{Place, Planner, SqlError, Stage};
 use sql_expr::plan::RecordPart;
 use sql_expr::{Expr, Operation, Type};
@@ -186,7 +187,8 @@ impl Resolver<'_, '_> {
         }
         let mut values = Vec::new();
         for object in objects {
-            let id = self.planner.field(object.id, &name.value, objects.len() > 1);
+            let has_any_case = self.planner.may_have_any_case(object, name)?;
+            let id = self.planner.field(object.id, &name.value, has_any_case, objects.len() > 1);
             values.push(self.known_column(id, name)?.expr);
         }
         let expr = match <[Expr; 1]>::try_from(values) {
@@ -256,7 +258,7 @@ impl Scope for Resolver<'_, '_> {
     fn intercept(&mut self, expr: &ast::Expr, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
         self.planner.count_size(0, 1, Span::empty())?;
         match expr {
-            ast::Expr::Function(function) => self.function(function, guard),
+            ast::Expr::Function(function) => self.function(&Call::of(function), guard),
             ast::Expr::Cast { expr, data_type, format: None, kind: _ }
                 if bind::data_type(data_type) == Ok(Type::Bytes) =>
             {
@@ -264,16 +266,17 @@ impl Scope for Resolver<'_, '_> {
             }
             ast::Expr::Subquery(query) => self.subquery(query, false, guard).map(Some),
             ast::Expr::Exists { subquery, negated } => self.subquery(subquery, *negated, guard).map(Some),
-            ast::Expr::In { target: ast::InTarget::Subquery(subquery), .. } => {
+            ast::Expr::In { target: ast::InTarget::Subquery(subquery), expr: _, negated: _, global: _ } => {
                 let message = "IN (SELECT …) is supported only as a condition of WHERE that AND combines; use EXISTS";
-                Err(SqlError::at(super::start_of(&subquery.body), message))
+                Err(SqlError::at(super::start_of(subquery), message))
             }
-            ast::Expr::AnyOp { right, .. } | ast::Expr::AllOp { right, .. }
+            ast::Expr::AnyOp { right, left: _, compare_op: _, is_some: _ }
+            | ast::Expr::AllOp { right, left: _, compare_op: _ }
                 if let ast::Expr::Subquery(query) = &**right =>
             {
                 let message = "ANY and ALL with a subquery are supported only as = ANY and <> ALL in a condition of \
                                WHERE that AND combines; use EXISTS, or compare with (SELECT max(…) …)";
-                Err(SqlError::at(super::start_of(&query.body), message))
+                Err(SqlError::at(super::start_of(query), message))
             }
             _ => Ok(None),
         }
@@ -309,6 +312,15 @@ impl Scope for Resolver<'_, '_> {
 
     fn zone(&self) -> Option<&str> {
         self.planner.zone()
+    }
+
+    fn dialect(&self) -> Dialect {
+        self.planner.dialect
+    }
+
+    fn doubt(&mut self, difference: &str) {
+        let message = format!("backticks alone do not select Flink's dialect, so {difference}, as in PostgreSQL");
+        self.planner.warn(self.planner.signs.backticks.unwrap_or(Span::empty()), message);
     }
 
     fn function_names(&self) -> Vec<String> {

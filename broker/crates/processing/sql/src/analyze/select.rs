@@ -4,20 +4,22 @@
 use super::deferred::{DeferredKind, Groups};
 use super::grouping::{NulledKeys, written_sets};
 use super::items::{Item, sort_key};
-use super::names::PSEUDO_COLUMNS;
+use super::names::{NESTED_FIELDS, PSEUDO_COLUMNS};
+use super::over::check_window_names;
 use super::scope::{Clause, Frame, GroupWindow};
+use super::spelling::differ_only_in_case;
 use super::windows::{WindowCall, group_window_call};
-use super::{Entry, Names, Purpose, Relation, Role, refuse, refuse_if, span_of, start_of, tuple_items};
+use super::{Entry, Names, Purpose, Relation, Role, refuse_if, span_of, start_of, tuple_items};
 use crate::bind::{self, Tags, Typed};
 use crate::columns::{Id, without_repeats};
 use crate::exprs::{TRUE, compare, used_columns};
-use crate::syntax::{SubqueryTest, conjuncts, subqueries_in};
+use crate::syntax::{SelectClauses, SubqueryTest, conjuncts, sorted_value, subqueries_in};
 use crate::tree::{Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
 use millrace_model::IntoOrdered as _;
 use sql_expr::plan::{JoinKind, SortKey};
 use sql_expr::{Comparison, Expr, Operation, Type};
-use sqlparser::ast::{self, Distinct, GroupByExpr};
+use sqlparser::ast::{self, Distinct};
 use sqlparser::tokenizer::Span;
 
 /// The expressions that follow `GROUP BY`.
@@ -40,61 +42,6 @@ impl Outputs {
     }
 }
 
-/// Refuses the clauses that are not supported, and returns the keys of `GROUP BY`.
-fn check_clauses(select: &ast::Select) -> Result<&[ast::Expr], SqlError> {
-    let ast::Select {
-        select_token,
-        optimizer_hints,
-        select_modifiers,
-        top,
-        exclude,
-        into,
-        lateral_views,
-        prewhere,
-        connect_by,
-        group_by,
-        cluster_by,
-        distribute_by,
-        sort_by,
-        value_table_mode,
-        flavor,
-        distinct: _,
-        projection: _,
-        from: _,
-        selection: _,
-        having: _,
-        named_window: _,
-        qualify: _,
-        top_before_distinct: _,
-        window_before_qualify: _,
-    } = select;
-    let span = select_token.0.span;
-    refuse(
-        span,
-        &[
-            (!optimizer_hints.is_empty() || select_modifiers.is_some(), "a hint after SELECT"),
-            (top.is_some(), "TOP"),
-            (exclude.is_some(), "EXCLUDE without `*`"),
-            (into.is_some(), "INTO"),
-            (!lateral_views.is_empty(), "LATERAL VIEW"),
-            (prewhere.is_some(), "PREWHERE"),
-            (!connect_by.is_empty(), "CONNECT BY"),
-            (!cluster_by.is_empty(), "CLUSTER BY"),
-            (!distribute_by.is_empty(), "DISTRIBUTE BY"),
-            (!sort_by.is_empty(), "SORT BY"),
-            (value_table_mode.is_some(), "SELECT AS"),
-            (!matches!(flavor, ast::SelectFlavor::Standard), "FROM before SELECT"),
-        ],
-    )?;
-    match group_by {
-        GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() => Ok(keys),
-        GroupByExpr::Expressions(..) => {
-            Err(SqlError::at(span, "write GROUP BY ROLLUP (keys), CUBE (keys) or GROUPING SETS (…)"))
-        }
-        GroupByExpr::All(_) => Err(SqlError::unsupported(span, "GROUP BY ALL")),
-    }
-}
-
 impl<'a> Planner<'a> {
     /// Builds the tree of one `SELECT`. `order` is the `ORDER BY` that follows it.
     pub(super) fn select(
@@ -103,17 +50,19 @@ impl<'a> Planner<'a> {
         order: &'a [ast::OrderByExpr],
         purpose: Purpose,
     ) -> Result<Relation, SqlError> {
-        let group_by = check_clauses(select)?;
-        let span = select.select_token.0.span;
+        let select = &SelectClauses::of(select).checked()?;
+        let group_by = select.keys;
+        let span = select.span;
+        check_window_names(select.windows)?;
         self.count_size(OPERATOR_COST, 0, span)?;
-        let Relation { mut node, names, .. } = self.from(&select.from, span)?;
+        let Relation { mut node, names, .. } = self.from(select.sources, span)?;
         let is_correlated = matches!(purpose, Purpose::Test | Purpose::Value | Purpose::Lateral);
-        let mut frame = Frame { named_windows: &select.named_window, is_correlated, ..Frame::new(names) };
+        let mut frame = Frame { named_windows: select.windows, is_correlated, ..Frame::new(names) };
         frame.is_value = matches!(purpose, Purpose::Value | Purpose::Lateral);
         frame.ordinalities = node.ordinalities();
         self.plan_subqueries(&mut frame, select, order)?;
         let mut correlated = Vec::new();
-        let mut selection = select.selection.as_ref();
+        let mut selection = select.row_condition;
         let mut groups = Groups::default();
         let (mut keys, optional_keys, sets) = written_sets(group_by)?;
 
@@ -125,6 +74,14 @@ impl<'a> Planner<'a> {
             self.group_window(&mut frame, &mut node, &mut groups, call)?;
         }
         let mut outputs = self.outputs(&mut frame, select, order)?;
+        if let Some(item) = outputs.items.iter().find(|item| purpose != Purpose::Results && item.name == NESTED_FIELDS)
+        {
+            let advice = "name its fields, or declare it as a ROW";
+            return Err(SqlError::at(
+                item.span,
+                format!("in a subquery, `.*` after an undeclared column is not supported; {advice}"),
+            ));
+        }
         correlated.extend(self.apply_where(&mut frame, &mut node, selection)?);
         self.add_keys(&mut frame, &mut node, &mut groups, &keys, &outputs.items)?;
         self.add_keys(&mut frame, &mut node, &mut groups, &optional_keys, &outputs.items)?;
@@ -140,9 +97,9 @@ impl<'a> Planner<'a> {
             .first()
             .map(span_of)
             .or(first_aggregate.map(|call| call.span))
-            .or(select.having.as_ref().map(span_of));
+            .or(select.group_condition.map(span_of));
         let has_over = frame.deferred.values().any(|call| matches!(call.kind, DeferredKind::Over { .. }));
-        let is_distinct = matches!(select.distinct, Some(Distinct::Distinct));
+        let is_distinct = matches!(select.duplicates, Some(Distinct::Distinct));
         let is_total = grouping_span.is_some() && groups.keys.is_empty();
         if !correlated.is_empty() {
             let features = [
@@ -177,10 +134,10 @@ impl<'a> Planner<'a> {
     fn outputs(
         &mut self,
         frame: &mut Frame<'a>,
-        select: &ast::Select,
+        select: &SelectClauses,
         order: &[ast::OrderByExpr],
     ) -> Result<Outputs, SqlError> {
-        let items = self.items(frame, &select.projection, select.select_token.0.span)?;
+        let items = self.items(frame, select.items, select.span)?;
         let mut conditions = |clause, written: Option<_>| {
             written
                 .into_iter()
@@ -188,22 +145,23 @@ impl<'a> Planner<'a> {
                 .map(|part| self.condition(frame, clause, part))
                 .collect::<Result<Vec<_>, _>>()
         };
-        let having = conditions(Clause::Having, select.having.as_ref())?;
-        let qualify = conditions(Clause::AfterSelect, select.qualify.as_ref())?;
+        let having = conditions(Clause::Having, select.group_condition)?;
+        let qualify = conditions(Clause::AfterSelect, select.window_condition)?;
         // HAVING runs before the operators for OVER and unnest.
         let mut calls = having.iter().flat_map(|expr| frame.inputs(expr)).filter_map(|id| frame.deferred.get(&id));
         if let Some(call) = calls.find(|call| matches!(call.kind, DeferredKind::Over { .. } | DeferredKind::Unnest)) {
             return Err(SqlError::at(call.span, "HAVING cannot use the result of this function; use QUALIFY"));
         }
         let mut distinct_on = Vec::new();
-        if let Some(Distinct::On(keys)) = &select.distinct {
-            self.refuse_if_attached(select.select_token.0.span, "DISTINCT")?;
+        if let Some(Distinct::On(keys)) = select.duplicates {
+            self.refuse_if_attached(select.span, "DISTINCT")?;
             for key in keys {
                 distinct_on.push(self.bind_key(frame, &items, Clause::AfterSelect, key)?);
             }
         }
-        let order =
-            order.iter().map(|key| Ok((self.bind_key(frame, &items, Clause::AfterSelect, &key.expr)?, sort_key(key)?)));
+        let order = order.iter().map(|key| {
+            Ok((self.bind_key(frame, &items, Clause::AfterSelect, sorted_value(key))?, sort_key(key, self.dialect)?))
+        });
         let order: Vec<_> = order.collect::<Result<_, SqlError>>()?;
 
         // With ORDER BY, PostgreSQL expands an array after DISTINCT ON, unless a key needs its elements.
@@ -261,7 +219,7 @@ impl<'a> Planner<'a> {
 
     /// Applies `[NOT] EXISTS` or `[NOT] IN` as a join with the subquery.
     fn semi_join(&mut self, frame: &mut Frame<'a>, node: &mut Node, test: &SubqueryTest<'a>) -> Result<(), SqlError> {
-        let span = start_of(&test.query.body);
+        let span = start_of(test.query);
         self.refuse_if_attached(span, "a subquery in WHERE")?;
         self.outer.push(frame.names.clone());
         let Relation { node: right, names, correlated: mut conditions, .. } = self.query(test.query, Purpose::Test)?;
@@ -345,7 +303,14 @@ impl<'a> Planner<'a> {
             ));
         }
         for expr in outputs.exprs() {
-            frame.regroup(expr, &mut groups, span, &mut self.columns)?;
+            // Names that differ in letter case can be different fields, so they match only if nothing else does.
+            let written = expr.clone();
+            groups.ignores_case = false;
+            if frame.regroup(expr, &mut groups, span, &mut self.columns).is_err() {
+                *expr = written;
+                groups.ignores_case = true;
+                frame.regroup(expr, &mut groups, span, &mut self.columns)?;
+            }
         }
         let calls = frame.aggregate_calls(node, &mut self.columns);
         // `window_time` is computed for each group instead of each row.
@@ -383,13 +348,17 @@ impl<'a> Planner<'a> {
         }
 
         let mut names = Names { entries: Vec::new(), record: frame.names.record };
-        for Item { name, value, role, span, .. } in outputs.items {
-            let id = frame.compute(&mut node, &value, Some(&name), columns);
-            names.entries.push(Entry::new(&name, id, role, span));
+        for Item { name, value, role, span, .. } in &outputs.items {
+            let id = frame.compute(&mut node, value, Some(name), columns);
+            names.entries.push(Entry::new(name, id, role.clone(), *span));
         }
         let mut order = Vec::new();
         for (value, key) in outputs.order {
-            order.push(SortKey { column: frame.compute(&mut node, &value, None, columns), ..key });
+            // The join of a subquery can have come after the result that has this value.
+            let mut results = outputs.items.iter().zip(&names.entries);
+            let selected = results.find(|(item, _)| item.value == value).map(|(_, entry)| entry.id);
+            let column = selected.unwrap_or_else(|| frame.compute(&mut node, &value, None, columns));
+            order.push(SortKey { column, ..key });
         }
         if !outputs.distinct_on.is_empty() {
             let keys = outputs.distinct_on.iter().map(|key| frame.compute(&mut node, key, None, columns));
@@ -426,8 +395,11 @@ impl<'a> Planner<'a> {
         }
         relation.names = Names { entries: relation.names.visible().cloned().collect(), record: None };
         let keys: Vec<_> = relation.names.visible().map(|entry| entry.id).collect();
-        if relation.order.iter().any(|key| !keys.contains(&key.column)) {
-            return Err(SqlError::at(span, "with DISTINCT, each key of ORDER BY must be selected"));
+        for key in relation.order.iter_mut().filter(|key| !keys.contains(&key.column)) {
+            let sorted = Expr::Column(key.column);
+            let selected = keys.iter().find(|id| differ_only_in_case(&Expr::Column(**id), &sorted, &self.columns));
+            let missing = || SqlError::at(span, "with DISTINCT, each key of ORDER BY must be selected");
+            key.column = *selected.ok_or_else(missing)?;
         }
         Ok(keys)
     }

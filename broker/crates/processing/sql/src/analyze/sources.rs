@@ -1,18 +1,21 @@
 //! Topics, their undeclared fields, and the names that `WITH` defines.
 
 use super::names::ANY_FIELD;
-use super::{Entry, Names, Purpose, Relation, Role, refuse_if};
+use super::spelling::as_read;
+use super::{Entry, Names, Purpose, Relation, Role};
 use crate::bind::Tags;
 use crate::columns::{Id, derived_tags, field_tags};
+use crate::dialect::Dialect;
 use crate::error::suggestion;
 use crate::exprs::used_columns;
-use crate::syntax::{APPLY_CHANGES, EVENTS_QUOTE, refers_to};
+use crate::syntax::{APPLY_CHANGES, Definition, EVENTS_QUOTE, refers_to};
 use crate::tree::{Core, Node, Scan};
 use crate::{Column, Place, Planner, Source, SqlError};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
 use sql_expr::plan::{Encoding, RecordPart};
 use sqlparser::ast::{self, Ident};
+use std::collections::BTreeSet;
 
 /// Maximum number of uses of topics, with each use of a `WITH` name written out.
 const MAX_SCANS: usize = 48;
@@ -20,14 +23,11 @@ const MAX_SCANS: usize = 48;
 impl<'a> Planner<'a> {
     /// Makes the names of `WITH` visible. A definition is planned only where it is used.
     pub(super) fn define(&mut self, with: &'a ast::With) -> Result<(), SqlError> {
-        let ast::With { with_token, recursive, cte_tables } = with;
-        refuse_if(with_token.0.span, *recursive, "WITH RECURSIVE")?;
         let outer = self.definitions.len();
-        for definition in cte_tables {
-            let ast::Cte { alias, from, materialized: _, query: _, closing_paren_token: _ } = definition;
-            refuse_if(alias.name.span, from.is_some(), "FROM before SELECT")?;
-            if self.definitions.iter().skip(outer).any(|(other, _)| refers_to(&alias.name, &other.alias.name.value)) {
-                return Err(SqlError::at(alias.name.span, format!("WITH defines `{}` twice", alias.name.value)));
+        for definition in Definition::all_of(with)? {
+            let name = definition.name;
+            if self.definitions.iter().skip(outer).any(|(other, _)| refers_to(name, &other.name.value)) {
+                return Err(SqlError::at(name.span, format!("WITH defines `{}` twice", name.value)));
             }
             self.definitions.push((definition, false));
         }
@@ -40,7 +40,7 @@ impl<'a> Planner<'a> {
         let warnings = self.warnings.len();
         for _ in outer..self.definitions.len() {
             if let Some((definition, false)) = self.definitions.pop() {
-                self.query(&definition.query, Purpose::Subquery)?;
+                self.query(definition.query, Purpose::Subquery)?;
             }
         }
         // An unused definition is no part of the plan, so it must not change the numbers of scans or add warnings.
@@ -56,8 +56,7 @@ impl<'a> Planner<'a> {
             return self.topic(name);
         }
         let mut latest_first = self.definitions.iter_mut().enumerate().rev();
-        let Some((at, (definition, is_used))) =
-            latest_first.find(|(_, (cte, _))| refers_to(name, &cte.alias.name.value))
+        let Some((at, (definition, is_used))) = latest_first.find(|(_, (cte, _))| refers_to(name, &cte.name.value))
         else {
             return self.topic(name);
         };
@@ -66,10 +65,10 @@ impl<'a> Planner<'a> {
         // A definition sees only the definitions before it, and no columns of the query that uses it.
         let later = self.definitions.split_off(at);
         let outer = std::mem::take(&mut self.outer);
-        let mut relation = self.query(&definition.query, Purpose::Subquery)?;
+        let mut relation = self.query(definition.query, Purpose::Subquery)?;
         self.definitions.extend(later);
         self.outer = outer;
-        relation.names.rename(Some(&definition.alias))?;
+        relation.names.rename(Some(definition.names))?;
         Ok(relation)
     }
 
@@ -91,7 +90,7 @@ impl<'a> Planner<'a> {
             (_, Some(source)) => return Ok(self.scan(name, source, source.is_table)),
             (Place::Attached { .. }, None) => return Ok(self.scan(name, &Source::default(), false)),
             (_, None) => {
-                let defined = self.definitions.iter().map(|(cte, _)| &cte.alias.name.value);
+                let defined = self.definitions.iter().map(|(cte, _)| &cte.name.value);
                 let known = catalog.sources.keys().chain(&catalog.other_topics).chain(defined).map(String::as_str);
                 format!("the topic `{}` does not exist{}", name.value, suggestion(&name.value, known))
             }
@@ -131,10 +130,14 @@ impl<'a> Planner<'a> {
             Some(key) => (key.field.shape.sql_type(), Encoding::Json(key.field.shape.clone()), key.tags.clone()),
             None => (Type::Text, Encoding::Text, Tags::new()),
         };
+        let no_names = BTreeSet::new();
+        let any_case = if self.dialect == Dialect::Verbatim { &no_names } else { &source.any_case };
         let mut part = |name: &str, ty, part, tags| self.part(number, name, ty, part, tags);
         let declared: Option<Vec<_>> = source.columns.as_ref().map(|columns| {
+            let siblings: Vec<_> = columns.iter().map(|column| &column.field).collect();
             let add = |Column { field, tags }: &Column| {
-                part(&field.name, field.shape.sql_type(), RecordPart::Field(field.clone()), tags.clone())
+                let read = if any_case.is_empty() { field.clone() } else { as_read(field, &siblings, any_case) };
+                part(&field.name, field.shape.sql_type(), RecordPart::Field(read), tags.clone())
             };
             columns.iter().map(add).collect()
         });
@@ -148,6 +151,7 @@ impl<'a> Planner<'a> {
         let offset = part("_offset", Type::BigInt, RecordPart::Offset, Tags::new());
         self.columns[key].bytes = Some(key_bytes);
         self.columns[value].bytes = Some(value_bytes);
+        self.add_primary_keys(topic, source, declared.as_deref().unwrap_or_default(), key_bytes);
 
         let entry = |id: Id, role| Entry::new(&self.columns[id].name, id, role, topic.span);
         let mut entries = match &declared {
@@ -193,24 +197,26 @@ impl<'a> Planner<'a> {
         let fingerprint = self.columns.fingerprint(&format!("{scan} {name} {ty}"), []);
         let id = self.columns.add(name, ty, tags, fingerprint);
         if let RecordPart::Field(Field { shape, .. }) | RecordPart::Key(Encoding::Json(shape)) = &part {
-            self.columns[id].shape = Some(shape.clone());
+            self.columns[id].shape = Some(shape.with_exact_names());
         }
         self.columns[id].source = Some((scan, part));
         id
     }
 
     /// Returns an undeclared field of the JSON object whose bytes are in the column `object`.
-    pub(super) fn field(&mut self, object: Id, name: &str, is_optional: bool) -> Id {
+    pub(super) fn field(&mut self, object: Id, name: &str, has_any_case: bool, is_optional: bool) -> Id {
         // Unless it is optional, a field that no record has becomes a listed problem.
         let shape = Shape::plain(&Type::Any);
+        let shape = if is_optional { Shape::Optional(shape.into()) } else { shape };
         let field =
-            Field { name: name.to_owned(), shape: if is_optional { Shape::Optional(shape.into()) } else { shape } };
+            Field { name: name.to_owned(), shape: if has_any_case { Shape::AnyCase(shape.into()) } else { shape } };
         self.further_part(object, name, &Type::Any, &RecordPart::Field(field))
     }
 
     /// Lets the scans that read the column `sibling` also read another part of their records.
     pub(super) fn further_part(&mut self, sibling: Id, name: &str, ty: &Type, part: &RecordPart) -> Id {
-        let key = (sibling, format!("{name} {ty}"));
+        let has_any_case = matches!(part, RecordPart::Field(field) if field.shape.has_any_case());
+        let key = (sibling, format!("{name} {ty} {has_any_case}"));
         if let Some(id) = self.further_parts.get(&key) {
             return *id;
         }

@@ -9,7 +9,7 @@ use super::{Entry, Purpose, Relation, refuse_if, start_of};
 use crate::bind::{self, Tags, Typed};
 use crate::columns::{Columns, Id, derived_tags, without_repeats};
 use crate::exprs::{NULL, compare, comparison, integer, untyped, used_columns};
-use crate::syntax::{ValueSubquery, value_subqueries};
+use crate::syntax::{SelectClauses, ValueSubquery, value_subqueries};
 use crate::tree::{Core, Join, KeyedKind, Method, Node, Op};
 use crate::{OPERATOR_COST, Planner, SqlError};
 use sql_expr::aggregate::AggregateFunction;
@@ -30,6 +30,7 @@ pub(super) struct Subquery {
     keys: Vec<(Id, Expr)>,
     /// Its result, from the columns of the aggregate. They are null for an outer row without a partner.
     value: Typed,
+    tests_existence: bool,
     name: String,
     span: Span,
 }
@@ -66,10 +67,22 @@ impl<'a> Planner<'a> {
     pub(super) fn plan_subqueries(
         &mut self,
         frame: &mut Frame<'a>,
-        select: &'a ast::Select,
+        select: &SelectClauses<'a>,
         order: &'a [ast::OrderByExpr],
     ) -> Result<(), SqlError> {
         for written in value_subqueries(select, order) {
+            // With DISTINCT, a key of ORDER BY must be known to be one of the results.
+            if matches!(select.duplicates, Some(ast::Distinct::Distinct))
+                && !written.tests_existence
+                && let Some((_, same)) = frame
+                    .subqueries
+                    .iter()
+                    .find(|(other, planned)| **other == *written.query && !planned.tests_existence)
+            {
+                let same = Rc::clone(same);
+                frame.subqueries.push((written.query, same));
+                continue;
+            }
             self.outer.push(frame.names.clone());
             let planned = self.subquery(written)?;
             self.outer.pop();
@@ -79,7 +92,7 @@ impl<'a> Planner<'a> {
     }
 
     fn subquery(&mut self, written: ValueSubquery<'a>) -> Result<Subquery, SqlError> {
-        let span = start_of(&written.query.body);
+        let span = start_of(written.query);
         self.refuse_if_attached(span, "a subquery")?;
         self.count_size(2 * OPERATOR_COST, 0, span)?;
         let Relation { node: mut rows, names, correlated, is_total, .. } = self.query(written.query, Purpose::Value)?;
@@ -103,7 +116,7 @@ impl<'a> Planner<'a> {
         if let Core::Keyed(aggregate) = &mut rows.core {
             aggregate.is_lasting = true;
         }
-        Ok(Subquery { rows, keys, value, name, span })
+        Ok(Subquery { rows, keys, value, tests_existence: written.tests_existence, name, span })
     }
 
     /// Computes the inner sides of the conditions that use outer columns. Returns their columns, and the outer sides.
@@ -198,7 +211,7 @@ impl<'a> Planner<'a> {
 impl Resolver<'_, '_> {
     /// Binds a subquery that stands for a value, or `[NOT] EXISTS`. It is used only for the rows for which all of `guard` holds.
     pub(super) fn subquery(&mut self, query: &ast::Query, is_negated: bool, guard: &[Expr]) -> Result<Typed, SqlError> {
-        let span = start_of(&query.body);
+        let span = start_of(query);
         let Some((_, planned)) = self.frame.subqueries.iter().find(|(written, _)| std::ptr::eq(*written, query)) else {
             return Err(SqlError::at(
                 span,

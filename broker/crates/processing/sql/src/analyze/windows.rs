@@ -1,12 +1,12 @@
 //! `TUMBLE`, `HOP`, `CUMULATE` and `SESSION`.
 
-use super::functions::{plain_arguments, positional};
 use super::scope::{Clause, Frame};
 use super::{Entry, Purpose, Relation, Role, refuse_if, span_of, tuple_items};
 use crate::bind::Typed;
 use crate::columns::{Id, Window, WindowKind};
+use crate::dialect::Dialect;
 use crate::error::{Locate, suggestion};
-use crate::syntax::{APPLY_CHANGES, PARTITION_ARGUMENT, WINDOW_FUNCTIONS, single_ident};
+use crate::syntax::{APPLY_CHANGES, Call, PARTITION_ARGUMENT, WINDOW_FUNCTIONS, positional};
 use crate::tree::{KeyedKind, Node, Op};
 use crate::{MAX_DURATION, Planner, SqlError, duration_text};
 use sql_expr::plan::Windows;
@@ -20,6 +20,8 @@ const MAX_OVERLAP: i64 = 1500;
 
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
+/// The middle of January and of July 2026, at which a zone has its two offsets.
+const SEASONS: [i64; 2] = [20_468 * DAY, 20_649 * DAY];
 const COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
 
 /// The call of a window function, without its topic.
@@ -46,10 +48,13 @@ enum Layout {
 
 /// Returns the call that `expr` is, if it is of one of these functions.
 pub(super) fn call_of<'q>(expr: &'q ast::Expr, functions: &[&str]) -> Result<Option<WindowCall<'q>>, SqlError> {
-    let ast::Expr::Function(call @ ast::Function { over: None, .. }) = expr else { return Ok(None) };
-    let name = single_ident(&call.name).map(|name| (name.value.to_ascii_uppercase(), name.span));
-    let Some((function, span)) = name.filter(|(name, _)| functions.contains(&name.as_str())) else { return Ok(None) };
-    Ok(Some(WindowCall { function, arguments: plain_arguments(call, span)?, span }))
+    let ast::Expr::Function(function) = expr else { return Ok(None) };
+    let call = Call::of(function);
+    let function = call.name.to_ascii_uppercase();
+    if !functions.contains(&function.as_str()) {
+        return Ok(None);
+    }
+    Ok(Some(WindowCall { function, arguments: call.values(&[])?, span: call.span }))
 }
 
 /// Takes the window out of the keys of `GROUP BY`, where Flink's older form has it.
@@ -70,7 +75,7 @@ fn split_partition_keys<'q>(
     span: Span,
 ) -> Result<(Vec<&'q ast::Expr>, Vec<&'q ast::Expr>), SqlError> {
     let (mut keys, rest): (Vec<_>, _) = match arguments {
-        [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(keys), .. }, rest @ ..]
+        [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(keys), operator: _ }, rest @ ..]
             if name.value == PARTITION_ARGUMENT =>
         {
             refuse_if(name.span, function != "SESSION", "PARTITION BY for other windows than sessions")?;
@@ -105,15 +110,9 @@ fn interval(milliseconds: i64) -> Typed {
 
 impl<'a> Planner<'a> {
     /// Returns the rows of a function in `FROM`.
-    pub(super) fn windowed(
-        &mut self,
-        name: &Ident,
-        arguments: &'a ast::TableFunctionArgs,
-    ) -> Result<Relation, SqlError> {
-        let ast::TableFunctionArgs { args, settings } = arguments;
+    pub(super) fn windowed(&mut self, name: &Ident, args: &'a [FunctionArg]) -> Result<Relation, SqlError> {
         let function = name.value.to_ascii_uppercase();
         let span = name.span;
-        refuse_if(span, settings.is_some(), "SETTINGS")?;
         if function == APPLY_CHANGES {
             return Err(SqlError::at(
                 span,
@@ -243,8 +242,15 @@ impl<'a> Planner<'a> {
                 "a zone applies only to windows of days, weeks or months over a TIMESTAMPTZ",
             ));
         }
-        let zone = zone.as_deref().or(self.zone()).filter(|_| depends_on_zone);
-        Ok((time, Layout::new(&call.function, &lengths, zone).at(call.span)?))
+        let zone = zone.as_deref().or(self.zone()).filter(|_| self.columns[time].ty == Type::TimestampTz);
+        let layout = Layout::new(&call.function, &lengths, zone.filter(|_| depends_on_zone));
+        if self.dialect == Dialect::Flink {
+            return Ok((
+                time,
+                layout.and_then(|layout| layout.as_in_flink(&call.function, &lengths, zone)).at(call.span)?,
+            ));
+        }
+        Ok((time, layout.at(call.span)?))
     }
 
     /// Returns `_timestamp`, or for the results of other windows a time within those.
@@ -297,6 +303,33 @@ impl Layout {
                 cumulates,
             }))
         }
+    }
+
+    /// Moves the windows to where Flink has them. It counts all from 1970 in the local time of the zone.
+    fn as_in_flink(self, function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
+        let refusal = |difference: &str| {
+            let advice = "cast the time to TIMESTAMP in a subquery, or write the window without the forms of Flink";
+            Err(format!("the query is in the dialect of Flink, where {difference}, which is not supported; {advice}"))
+        };
+        let mut windows = match self {
+            Self::Regular(windows) => windows,
+            Self::Calendar { unit: "week", .. } => return refusal("a week of a zone begins on Thursday"),
+            other => return Ok(other),
+        };
+        if function == "TUMBLE" && lengths.len() == 1 {
+            windows.offset = 0;
+        }
+        let Some(zone) = zone else { return Ok(Self::Regular(windows)) };
+        let zone = sql_expr::time::Zone::named(zone)?;
+        let period = if windows.cumulates { windows.size } else { windows.step };
+        let shift = |time: i64| zone.local(time * 1000).map(|local| (local / 1000 - time).rem_euclid(period));
+        let [in_january, in_july] = SEASONS.map(shift);
+        let in_january = in_january?;
+        if in_january != in_july? {
+            return refusal("windows follow the changes of the clocks in the zone");
+        }
+        windows.offset = (windows.offset - in_january).rem_euclid(period);
+        Ok(Self::Regular(windows))
     }
 
     /// Returns windows of months or of local days.

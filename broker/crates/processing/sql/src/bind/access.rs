@@ -4,7 +4,9 @@ use super::walk::BindError;
 use super::{Binder, Builder, Typed, result_tags};
 use crate::SqlError;
 use crate::columns::{field_tags, merged_tags};
+use crate::dialect::Dialect;
 use crate::error::{Locate, suggestion};
+use crate::syntax::ALL_FIELDS_QUOTE;
 use sql_expr::{Operation, Type};
 use sqlparser::ast::{AccessExpr, Expr as Ast, Ident, Subscript};
 
@@ -68,16 +70,29 @@ fn field_name(step: &AccessExpr) -> Option<&Ident> {
 
 impl Builder<'_> {
     fn field(self, value: Typed, name: &Ident) -> Result<Typed, String> {
+        if name.quote_style == Some(ALL_FIELDS_QUOTE) {
+            return Err("`.*` is supported only as a result of SELECT, without AS".to_owned());
+        }
+        let has_any_case = name.quote_style.is_none() && self.dialect != Dialect::Verbatim;
         let fields = match &value.ty {
             Type::Row(fields) => fields,
+            Type::Any if has_any_case => {
+                return self.apply(Operation::Member, vec![value, Typed::text(&name.value)], Type::Any);
+            }
+            Type::Json if has_any_case => {
+                return self.apply(Operation::JsonMember, vec![value, Typed::text(&name.value)], Type::Json);
+            }
             Type::Any | Type::Json | Type::Map(_) => return self.subscript(value, Typed::text(&name.value)),
             other => return Err(format!("a value of the type {other} has no field `{}`", name.value)),
         };
         let mut found: Vec<_> =
             fields.iter().enumerate().filter(|(_, field)| crate::syntax::refers_to(name, &field.0)).collect();
         // Among fields that differ only in case, the exact spelling decides.
-        if found.len() > 1 {
+        if let [(_, (one, _)), (_, (other, _)), ..] = *found.as_slice() {
             found.retain(|(_, field)| field.0 == name.value);
+            if found.is_empty() {
+                return Err(format!("the field `{}` is ambiguous; write `{one}` or `{other}`", name.value));
+            }
         }
         let [(position, (declared, ty))] = *found.as_slice() else {
             let nearest = suggestion(&name.value, fields.iter().map(|(name, _)| name.as_str()));

@@ -1,10 +1,10 @@
 //! The calls of aggregate functions.
 
 use super::collect::{Bound, Finish, OrderedCall};
-use super::function::{argument_list, name, positional};
 use super::walk::BindError;
 use super::{Binder, Scope, Tags, Typed, result_tags};
 use crate::SqlError;
+use crate::syntax::{Call, CallPart, sorted_value, value_of};
 use sql_expr::aggregate::{AggregateFunction, Spread};
 use sql_expr::{Direction, Operation, Type, Value};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned};
@@ -48,6 +48,30 @@ pub const NAMES: [&str; 35] = [
     "variance",
 ];
 
+/// The functions that use the order of `WITHIN GROUP`.
+const ORDERED: [&str; 17] = [
+    "approx_percentile",
+    "array_agg",
+    "collect_list",
+    "collect_set",
+    "first_value",
+    "json_agg",
+    "json_arrayagg",
+    "json_object_agg",
+    "jsonb_agg",
+    "jsonb_object_agg",
+    "last_value",
+    "listagg",
+    "mode",
+    "percentile",
+    "percentile_cont",
+    "percentile_disc",
+    "string_agg",
+];
+
+/// The relative error of `approx_percentile`.
+const PERCENTILE_ERROR: f64 = 0.008;
+
 /// The call of an aggregate function, with the type and the tags of its result.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct BoundAggregate {
@@ -68,29 +92,30 @@ pub(crate) fn is_aggregate(name: &str) -> bool {
 /// Binds a call in the scope of the aggregated rows. The caller must handle its `OVER`, and pass its result to
 /// [`super::without_sort_value`] and [`Finish::apply`]. `order` is that of the values if the call names none.
 pub(crate) fn aggregate(
-    call: &ast::Function,
+    call: &Call,
     order: &[(Typed, Direction)],
     scope: &mut dyn Scope,
 ) -> Result<BoundAggregate, SqlError> {
-    Binder::new(scope, &[]).aggregate(call, order).map_err(|error| error.at(&call.name))
+    Binder::new(scope, &[]).aggregate(call, order).map_err(|error| error.within(call.span))
 }
 
 impl Binder<'_> {
-    fn aggregate(
-        &mut self,
-        call: &ast::Function,
-        default_order: &[(Typed, Direction)],
-    ) -> Result<BoundAggregate, BindError> {
-        let name = name(call);
-        let (arguments, is_distinct, written_order) = argument_list(call)?;
-        let is_distinct = is_distinct || name == "collect_set";
-        let filter = call.filter.as_deref().map(|filter| self.bind_as(filter, &Type::Boolean)).transpose()?;
+    fn aggregate(&mut self, call: &Call, default_order: &[(Typed, Direction)]) -> Result<BoundAggregate, BindError> {
+        let name = call.name.as_str();
+        // An order within the call cannot change the result of a sum and its like, but `WITHIN GROUP` says that it does.
+        let mut used = vec![CallPart::Distinct, CallPart::Filter, CallPart::Over];
+        used.extend((name != "any_value").then_some(CallPart::OrderBy));
+        used.extend(ORDERED.contains(&name).then_some(CallPart::WithinGroup));
+        let arguments = call.arguments(&used)?;
+        let written_order = call.order;
+        let is_distinct = call.is_distinct || name == "collect_set";
+        let filter = call.condition.map(|filter| self.bind_as(filter, &Type::Boolean)).transpose()?;
         // The argument is evaluated only for the rows that the filter accepts.
         if let Some(filter) = &filter {
             let is_skipped = self.builder().is_not(true, filter.clone())?;
             self.guard.push(self.builder().negate_if(true, is_skipped)?.expr);
         }
-        let call = OrderedCall { name: &name, arguments, written_order, default_order, is_distinct };
+        let call = OrderedCall { name, arguments, written_order, default_order, is_distinct };
         let (function, mut argument, ty, finish) = match self.sequence(&call)? {
             Some(bound) => bound,
             None => self.statistic(&call)?.map_or_else(|| self.summary(&call), Ok)?,
@@ -109,18 +134,20 @@ impl Binder<'_> {
     /// Binds a function whose result does not depend on any order.
     fn summary(&mut self, call: &OrderedCall) -> Result<Bound, BindError> {
         let name = call.name;
+        let mut finish = Finish::None;
         let (function, argument, ty) = match (name, call.arguments) {
             ("count", [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]) if !call.is_distinct => {
                 (AggregateFunction::Count, None, Type::BigInt)
             }
-            ("approx_percentile", [value, fraction]) => {
-                let value = self.bind_as(positional(value)?, &Type::Double)?;
-                let parts = self.fraction(positional(fraction)?)? * f64::from(AggregateFunction::WHOLE);
+            ("approx_percentile", _) => {
+                let (value, fraction) = self.percentile_arguments(call)?;
+                let parts = fraction * f64::from(AggregateFunction::WHOLE);
                 (AggregateFunction::ApproxPercentile(parts.round() as u32), Some(value), Type::Double)
             }
-            ("approx_percentile", _) => return Err(format!("{name} needs a value and a fraction, such as 0.95").into()),
             (_, [value]) => {
-                let mut value = self.bind(positional(value)?)?.resolved();
+                let value = self.bind(value_of(value)?)?.resolved();
+                let (mut value, integer) = self.flink_aggregate(name, value)?;
+                finish = integer.map_or(Finish::None, Finish::ToInteger);
                 if matches!(name, "min" | "max") {
                     value = self.builder().with_sort_value(value)?;
                 }
@@ -133,12 +160,36 @@ impl Binder<'_> {
             }
             _ => return Err(format!("{name} needs one argument").into()),
         };
-        Ok((function, argument, ty, Finish::None))
+        Ok((function, argument, ty, finish))
+    }
+
+    /// Returns the value and the fraction of `approx_percentile`. In RisingWave's form, the order has the value.
+    fn percentile_arguments(&mut self, call: &OrderedCall) -> Result<(Typed, f64), BindError> {
+        let (key, fraction, error) = match (call.arguments, call.written_order) {
+            ([value, fraction], []) => {
+                return Ok((self.bind_as(value_of(value)?, &Type::Double)?, self.fraction(value_of(fraction)?)?));
+            }
+            ([fraction], [key]) => (key, fraction, None),
+            ([fraction, error], [key]) => (key, fraction, Some(error)),
+            _ => {
+                let forms = "approx_percentile(value, 0.95), or approx_percentile(0.95) WITHIN GROUP (ORDER BY value)";
+                return Err(format!("write {forms}").into());
+            }
+        };
+        let fraction = self.fraction(value_of(fraction)?)?;
+        if let Some(error) = error
+            && self.fraction(value_of(error)?)? < PERCENTILE_ERROR
+        {
+            let advice = "allow that, or use percentile_disc, which is exact";
+            return Err(format!("approx_percentile has a relative error of up to {PERCENTILE_ERROR}; {advice}").into());
+        }
+        let is_descending = crate::analyze::sort_key(key, self.scope.dialect())?.is_descending;
+        Ok((self.bind_as(sorted_value(key), &Type::Double)?, if is_descending { 1.0 - fraction } else { fraction }))
     }
 
     /// Binds the arguments of `count(DISTINCT a, b)` as one row, which is null if any of them is.
     fn row_without_nulls(&mut self, arguments: &[FunctionArg]) -> Result<Typed, BindError> {
-        let written = arguments.iter().map(positional).collect::<Result<Vec<_>, _>>()?;
+        let written = arguments.iter().map(value_of).collect::<Result<Vec<_>, _>>()?;
         let values = self.bind_all(written.iter().copied())?;
         let builder = self.builder();
         let tests = values.iter().map(|value| builder.test(Operation::IsNull, vec![value.clone()]));

@@ -1,6 +1,7 @@
 //! Builds calls, and computes those that are constant.
 
 use super::{Typed, result_tags};
+use crate::dialect::Dialect;
 use crate::exprs::NULL;
 use rustix::time::{ClockId, clock_gettime};
 use sql_expr::{Expr, Operation, Type, Value, codec};
@@ -43,12 +44,17 @@ pub(super) fn within_time_limit<T>(work: impl FnOnce() -> T) -> Result<T, String
 #[derive(Clone, Copy)]
 pub(super) struct Builder<'a> {
     pub zone: Option<&'a str>,
+    pub dialect: Dialect,
     guard: &'a [Expr],
 }
 
 impl<'a> Builder<'a> {
     pub fn new(zone: Option<&'a str>, guard: &'a [Expr]) -> Self {
-        Self { zone, guard }
+        Self { zone, dialect: Dialect::default(), guard }
+    }
+
+    pub fn in_dialect(self, dialect: Dialect) -> Self {
+        Self { dialect, ..self }
     }
 
     /// Applies an operation to operands that have the types it needs.

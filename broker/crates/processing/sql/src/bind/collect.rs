@@ -3,12 +3,12 @@
 //! Their argument is a row that begins with the place of the value in that order. So the first and the last value are a
 //! minimum and a maximum.
 
-use super::function::positional;
 use super::order::sort_value;
 use super::type_name::check_size;
 use super::walk::BindError;
 use super::{Binder, Builder, Typed};
 use crate::SqlError;
+use crate::syntax::{sorted_value, value_of};
 use sql_expr::aggregate::{AggregateFunction, Collected};
 use sql_expr::{Direction, Operation, Type};
 use sqlparser::ast::{self, FunctionArg};
@@ -17,7 +17,7 @@ use sqlparser::ast::{self, FunctionArg};
 pub(crate) type Order = Vec<(Typed, Direction)>;
 
 /// What turns the result of an aggregate's operator into that of its call.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Finish {
     None,
     /// It takes the value out of the row with its place.
@@ -25,6 +25,8 @@ pub(crate) enum Finish {
     ToJson,
     /// It merges objects of one field each.
     ToObject,
+    /// It cuts off the fraction, for an integer of this type.
+    ToInteger(Type),
 }
 
 impl Finish {
@@ -36,6 +38,7 @@ impl Finish {
             }
             (Self::ToJson, _) => builder.call("to_jsonb", vec![result]),
             (Self::ToObject, _) => builder.call("merge_objects", vec![result]),
+            (Self::ToInteger(ty), _) => builder.cast(builder.call("trunc", vec![result])?, &ty),
             _ => Ok(result),
         }
     }
@@ -61,18 +64,18 @@ impl Binder<'_> {
         let name = call.name;
         let (value, separator) = match (name, call.arguments) {
             ("string_agg" | "listagg", [value, separator]) => {
-                (self.text_of(value)?, Some(self.bind_as(positional(separator)?, &Type::Text)?))
+                (self.text_of(value)?, Some(self.bind_as(value_of(separator)?, &Type::Text)?))
             }
             ("listagg", [value]) => (self.text_of(value)?, Some(Typed::text(","))),
             ("string_agg" | "listagg", _) => return Err(format!("{name} needs a text and a separator").into()),
             ("json_object_agg" | "jsonb_object_agg", [key, value]) => {
-                (self.call("jsonb_build_object", &[positional(key)?, positional(value)?])?, None)
+                (self.call("jsonb_build_object", &[value_of(key)?, value_of(value)?])?, None)
             }
             ("json_object_agg" | "jsonb_object_agg", _) => {
                 return Err(format!("{name} needs a name and a value").into());
             }
             _ if !SEQUENCES.contains(&name) => return Ok(None),
-            (_, [value]) => (self.bind(positional(value)?)?.resolved(), None),
+            (_, [value]) => (self.bind(value_of(value)?)?.resolved(), None),
             _ => return Err(format!("{name} needs one argument").into()),
         };
         let mut order = self.order(call.written_order)?;
@@ -109,12 +112,12 @@ impl Binder<'_> {
         let name = call.name;
         let (value, direction, fraction) = match (name, call.arguments, self.order(call.written_order)?.as_slice()) {
             ("percentile_cont" | "percentile_disc", [fraction], [(value, direction)]) => {
-                (value.clone(), *direction, self.fraction(positional(fraction)?)?)
+                (value.clone(), *direction, self.fraction(value_of(fraction)?)?)
             }
             ("mode", [], [(value, direction)]) => (value.clone(), *direction, 0.0),
-            ("mode" | "median", [value], []) => (self.bind(positional(value)?)?, Direction::default(), 0.5),
+            ("mode" | "median", [value], []) => (self.bind(value_of(value)?)?, Direction::default(), 0.5),
             ("percentile", [value, fraction], []) => {
-                (self.bind(positional(value)?)?, Direction::default(), self.fraction(positional(fraction)?)?)
+                (self.bind(value_of(value)?)?, Direction::default(), self.fraction(value_of(fraction)?)?)
             }
             ("percentile_cont" | "percentile_disc", ..) => {
                 return Err(format!("write {name}(0.95) WITHIN GROUP (ORDER BY value)").into());
@@ -136,12 +139,14 @@ impl Binder<'_> {
     }
 
     fn text_of(&mut self, argument: &FunctionArg) -> Result<Typed, BindError> {
-        Ok(self.bind_as(positional(argument)?, &Type::Text)?)
+        Ok(self.bind_as(value_of(argument)?, &Type::Text)?)
     }
 
     fn order(&mut self, written: &[ast::OrderByExpr]) -> Result<Order, SqlError> {
-        let key =
-            |key: &ast::OrderByExpr| Ok((self.bind(&key.expr)?.resolved(), crate::analyze::sort_key(key)?.direction()));
+        let dialect = self.scope.dialect();
+        let key = |key: &ast::OrderByExpr| {
+            Ok((self.bind(sorted_value(key))?.resolved(), crate::analyze::sort_key(key, dialect)?.direction()))
+        };
         written.iter().map(key).collect()
     }
 }

@@ -3,7 +3,9 @@
 use super::builder::check_repeats;
 use super::coercion::operand_type;
 use super::walk::BindError;
-use super::{Binder, Typed, function, operator};
+use super::{Binder, Typed, operator};
+use crate::dialect::Dialect;
+use crate::syntax::Call;
 use sql_expr::{Comparison, Operation, Type};
 use sqlparser::ast::{self, Expr as Ast, JsonPredicateType};
 
@@ -33,10 +35,15 @@ impl Binder<'_> {
             Ast::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
                 (self.is_in(expr, list)?, *negated)
             }
-            Ast::AnyOp { left, compare_op, right, .. } => (self.compare_any(left, compare_op, right, false)?, false),
+            Ast::AnyOp { left, compare_op, right, is_some: _ } => {
+                (self.compare_any(left, compare_op, right, false)?, false)
+            }
             Ast::AllOp { left, compare_op, right } => (self.compare_any(left, compare_op, right, true)?, true),
             Ast::Like { negated, any: false, expr, pattern, escape_char } => {
-                (self.call_with("like", &[expr, pattern], escape_char.as_deref())?, *negated)
+                // Flink has no default escape character.
+                let none = Ast::value(ast::Value::SingleQuotedString(String::new()));
+                let default = Some(&none).filter(|_| self.scope.dialect() == Dialect::Flink);
+                (self.call_with("like", &[expr, pattern], escape_char.as_deref().or(default))?, *negated)
             }
             Ast::ILike { negated, any: false, expr, pattern, escape_char } => {
                 (self.call_with("ilike", &[expr, pattern], escape_char.as_deref())?, *negated)
@@ -187,7 +194,7 @@ pub(super) fn row_values(expr: &Ast) -> Option<Vec<&Ast>> {
     match expr {
         Ast::Nested(inner) => row_values(inner),
         Ast::Tuple(values) => Some(values.iter().collect()),
-        Ast::Function(call) if function::name(call) == "row" => function::scalar_arguments(call).ok(),
+        Ast::Function(function) => Some(Call::of(function)).filter(|call| call.name == "row")?.values(&[]).ok(),
         _ => None,
     }
 }

@@ -5,12 +5,12 @@
 mod formats;
 
 use super::coercion::is_implicit;
-use super::function::{name, scalar_arguments};
 use super::overload::type_of;
 use super::{Binder, Scope, Typed};
 use crate::SqlError;
+use crate::dialect::Dialect;
 use crate::error::Locate;
-use crate::syntax::{parser, parser_error};
+use crate::syntax::{Call, parser, parser_error};
 use formats::JsonStep;
 use sql_expr::functions::Kind::{
     self, Anything, BigInt, Double, Int, Json, Numeric, Real, Text, Timestamp, TimestampTz,
@@ -156,15 +156,9 @@ impl Binder<'_> {
                 "regexp_extract takes the text first and then a constant pattern, unlike in ksqlDB".to_owned()
             ));
         }
-        let fits = |(kind, value): (&Kind, &Typed)| match (kind, &value.ty) {
-            (Anything, _) => true,
-            // An undeclared time is an instant.
-            (Timestamp, Type::Any) => false,
-            (_, ty) => is_implicit(ty, &type_of(*kind, ty)),
-        };
         let mut first_error = None;
         for (known, kinds, meaning) in FOREIGN_FUNCTIONS {
-            if *known == name && kinds.len() == arguments.len() && kinds.iter().zip(arguments).all(fits) {
+            if *known == name && accepts(kinds, arguments) {
                 match self.expand(name, kinds, meaning, arguments) {
                     Ok(value) => return Some(Ok(value)),
                     Err(error) => _ = first_error.get_or_insert(error),
@@ -177,13 +171,32 @@ impl Binder<'_> {
         Some(Err(if is_nested { error } else { format!("{name}: {error}") }))
     }
 
-    fn expand(&self, function: &str, kinds: &[Kind], meaning: &str, arguments: &[Typed]) -> Result<Typed, String> {
+    pub(super) fn expand(
+        &self,
+        function: &str,
+        kinds: &[Kind],
+        meaning: &str,
+        arguments: &[Typed],
+    ) -> Result<Typed, String> {
         let cast = |(kind, value): (&Kind, &Typed)| self.builder().cast(value.clone(), &type_of(*kind, &value.ty));
         let values = kinds.iter().zip(arguments).map(cast).collect::<Result<_, _>>()?;
-        let mut scope = Arguments { function, values, zone: self.scope.zone() };
+        // The meanings are written in PostgreSQL's dialect.
+        let dialect = Some(self.scope.dialect()).filter(|dialect| *dialect == Dialect::Verbatim).unwrap_or_default();
+        let mut scope = Arguments { function, values, zone: self.scope.zone(), dialect };
         let body = parser(meaning, |parser| parser.parse_expr().map_err(|error| parser_error(parser, error)));
         body.and_then(|body| Binder::new(&mut scope, &self.guard).bind(&body)).map_err(|error| error.message)
     }
+}
+
+/// Returns true if these parameters accept the arguments.
+pub(super) fn accepts(kinds: &[Kind], arguments: &[Typed]) -> bool {
+    let fits = |(kind, value): (&Kind, &Typed)| match (kind, &value.ty) {
+        (Anything, _) => true,
+        // An undeclared time is an instant.
+        (Timestamp, Type::Any) => false,
+        (_, ty) => is_implicit(ty, &type_of(*kind, ty)),
+    };
+    kinds.len() == arguments.len() && kinds.iter().zip(arguments).all(fits)
 }
 
 /// Returns the message for a call whose arguments no overload accepts.
@@ -201,25 +214,28 @@ struct Arguments<'a> {
     function: &'a str,
     values: Vec<Typed>,
     zone: Option<&'a str>,
+    dialect: Dialect,
 }
 
 impl Arguments<'_> {
     fn value(&self, expr: &Ast) -> Option<&Typed> {
-        let Ast::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), .. }) = expr else { return None };
+        let Ast::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), span: _ }) = expr else {
+            return None;
+        };
         self.values.get(name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?)
     }
 
     /// Applies one of the functions in [`formats`], which translate constants.
-    fn translated(&self, call: &ast::Function) -> Option<Result<Typed, String>> {
-        let name = name(call);
-        let written = scalar_arguments(call).ok()?;
+    fn translated(&self, call: &Call) -> Option<Result<Typed, String>> {
+        let name = call.name.as_str();
+        let written = call.values(&[]).ok()?;
         let constant = self.value(written.last()?)?.expr.as_constant().and_then(Value::as_text);
         let constant = constant.ok_or_else(|| "the format, path or unit must be a constant".to_owned());
         if name == "json_at" {
             let json = self.value(written.first()?)?;
             return Some(constant.and_then(|path| self.json_at(json.clone(), path)));
         }
-        Some(constant.and_then(formats::translator(&name)?))
+        Some(constant.and_then(formats::translator(name)?))
     }
 
     /// Follows a path with `->`, for which a name is no position.
@@ -237,7 +253,7 @@ impl Arguments<'_> {
 impl Scope for Arguments<'_> {
     fn intercept(&mut self, expr: &Ast, _: &[Expr]) -> Result<Option<Typed>, SqlError> {
         match expr {
-            Ast::Function(call) => self.translated(call).transpose().at(Span::empty()),
+            Ast::Function(call) => self.translated(&Call::of(call)).transpose().at(Span::empty()),
             other => Ok(self.value(other).cloned()),
         }
     }
@@ -252,6 +268,10 @@ impl Scope for Arguments<'_> {
 
     fn zone(&self) -> Option<&str> {
         self.zone
+    }
+
+    fn dialect(&self) -> Dialect {
+        self.dialect
     }
 
     fn function_names(&self) -> Vec<String> {

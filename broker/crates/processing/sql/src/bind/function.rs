@@ -3,15 +3,15 @@
 use super::walk::{BindError, unsupported};
 use super::{Binder, Typed, aggregate, foreign, overload};
 use crate::error::{is_misspelling, suggestion};
+use crate::syntax::Call;
 use sql_expr::{Interval, Type, Value, functions};
-use sqlparser::ast::{
-    self, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments, TrimWhereField,
-};
+use sqlparser::ast::{self, CeilFloorKind, DateTimeField, Expr as Ast, TrimWhereField};
 
 /// The scalar functions that are not in the registry.
-const BUILT_IN: [&str; 7] = ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "row"];
+const BUILT_IN: [&str; 9] =
+    ["coalesce", "greatest", "if", "ifnull", "json_array", "json_object", "least", "nullif", "row"];
 /// Functions of other dialects that have no equal here, and what to write instead.
-const OF_OTHER_DIALECTS: [(&[&str], &str); 23] = [
+const OF_OTHER_DIALECTS: [(&[&str], &str); 22] = [
     (&["tumble"], "FROM TUMBLE(topic, INTERVAL '1' HOUR), and select and group by window_start"),
     (&["hop"], "FROM HOP(topic, INTERVAL '5' MINUTE, INTERVAL '1' HOUR), and select and group by window_start"),
     (&["cumulate"], "FROM CUMULATE(topic, INTERVAL '1' HOUR, INTERVAL '1' DAY), and group by window_end"),
@@ -31,8 +31,7 @@ const OF_OTHER_DIALECTS: [(&[&str], &str); 23] = [
         "FROM topic, UNNEST(array) in place of the lambda, and collect the rows with array_agg",
     ),
     (&["struct", "named_struct"], "ROW(…) for a row, and jsonb_build_object('name', value) for an object"),
-    (&["map", "as_map", "json_object"], "jsonb_build_object('name', value)"),
-    (&["json_array"], "jsonb_build_array(value, …)"),
+    (&["map", "as_map"], "jsonb_build_object('name', value)"),
     (&["json_query"], "value::jsonb #> '{items,0}'"),
     (&["json_exists"], "value::jsonb #> '{items,0}' IS NOT NULL"),
     (&["json_objectagg"], "jsonb_object_agg(name, value)"),
@@ -49,62 +48,6 @@ const OF_OTHER_DIALECTS: [(&[&str], &str); 23] = [
     ),
 ];
 
-/// Returns the name of a called function in lower case.
-pub(super) fn name(call: &ast::Function) -> String {
-    crate::syntax::single_ident(&call.name).map_or_else(|| call.name.to_string(), |name| name.value.to_lowercase())
-}
-
-/// Returns the arguments of a call, whether it has `DISTINCT`, and its order. Refuses the clauses that no function has.
-pub(super) fn argument_list(call: &ast::Function) -> Result<(&[FunctionArg], bool, &[ast::OrderByExpr]), BindError> {
-    if let Some(treatment) = &call.null_treatment {
-        return Err(BindError::unsupported(&treatment.to_string()));
-    } else if !matches!(call.parameters, FunctionArguments::None) {
-        return Err(BindError::unsupported("a second list of arguments"));
-    }
-    match &call.args {
-        FunctionArguments::None => Ok((&[], false, &call.within_group)),
-        FunctionArguments::Subquery(_) => Err(BindError::unsupported("a subquery as an argument")),
-        FunctionArguments::List(list) => {
-            let order = match list.clauses.as_slice() {
-                [] => &call.within_group,
-                [ast::FunctionArgumentClause::OrderBy(order)] if call.within_group.is_empty() => order,
-                [.., ast::FunctionArgumentClause::JsonReturningClause(_)] => {
-                    return Err("RETURNING is not supported; write CAST(json_value(…) AS type)".to_owned().into());
-                }
-                [.., clause] => {
-                    return Err(BindError::unsupported(&format!("`{:.200}` in a call", clause.to_string())));
-                }
-            };
-            Ok((&list.args, matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct)), order))
-        }
-    }
-}
-
-pub(super) fn positional(argument: &FunctionArg) -> Result<&Ast, BindError> {
-    match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        FunctionArg::Unnamed(_) => Err(BindError::unsupported("`*` as an argument, except in count(*),")),
-        _ => Err(BindError::unsupported("a named argument")),
-    }
-}
-
-/// Returns the arguments of a call, and refuses the clauses that only an aggregate can have.
-pub(super) fn scalar_arguments(call: &ast::Function) -> Result<Vec<&Ast>, BindError> {
-    let (arguments, is_distinct, order) = argument_list(call)?;
-    let clauses = [
-        ("DISTINCT", is_distinct),
-        ("ORDER BY", !order.is_empty()),
-        ("FILTER", call.filter.is_some()),
-        ("OVER", call.over.is_some()),
-    ];
-    match clauses.into_iter().find(|(_, is_there)| *is_there) {
-        Some((clause, _)) => {
-            Err(format!("{} is not an aggregate function, so it cannot have {clause}", name(call)).into())
-        }
-        None => arguments.iter().map(positional).collect(),
-    }
-}
-
 /// Returns the name of a unit such as `HOUR` or `'hour'`.
 pub(super) fn unit_name(field: &DateTimeField) -> String {
     match field {
@@ -114,8 +57,8 @@ pub(super) fn unit_name(field: &DateTimeField) -> String {
 }
 
 impl Binder<'_> {
-    pub fn function(&mut self, call: &ast::Function) -> Result<Typed, BindError> {
-        let name = name(call);
+    pub fn function(&mut self, call: &Call) -> Result<Typed, BindError> {
+        let name = call.name.clone();
         if aggregate::is_aggregate(&name) {
             return Err(format!("the aggregate function {name} is not allowed here").into());
         }
@@ -130,13 +73,19 @@ impl Binder<'_> {
         if !(is_known || foreign::exists(&name)) || overload::is_operator(&name) {
             return Err(self.unknown_function(&name).into());
         }
-        match (name.as_str(), scalar_arguments(call)?.as_slice()) {
+        if matches!(name.as_str(), "json_object" | "json_array") {
+            return self.json_constructor(call);
+        }
+        match (name.as_str(), call.values(&[])?.as_slice()) {
             // These evaluate only some of their arguments, so the others need guards.
             ("coalesce" | "ifnull", arguments) => self.coalesce(&name, arguments),
             ("if", [condition, result, otherwise]) => self.case(None, &[(condition, result)], Some(otherwise)),
             ("if", _) => Err("if needs three arguments: a condition and two results".to_owned().into()),
             (_, arguments) => {
                 let arguments = self.arguments(&name, arguments)?;
+                if let Some(result) = self.as_in_flink(&name, &arguments) {
+                    return Ok(result?);
+                }
                 let meant = foreign::meant_function(&name, &arguments);
                 let own = match is_known && meant == name {
                     true => self.builder().call(meant, arguments.clone()),
@@ -178,7 +127,10 @@ impl Binder<'_> {
     pub fn keyword_function(&mut self, whole: &Ast) -> Result<Typed, BindError> {
         match whole {
             Ast::AtTimeZone { timestamp, time_zone } => self.call("timezone", &[time_zone, timestamp]),
-            Ast::Extract { field, expr, .. } => self.call_with_unit("extract", field, expr),
+            Ast::Extract { field, expr, syntax: _ } => {
+                let value = self.call_with_unit("extract", field, expr)?;
+                Ok(self.extracted(&unit_name(field), value)?)
+            }
             Ast::Ceil { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
                 self.call("ceil", &[expr])
             }
@@ -190,12 +142,14 @@ impl Binder<'_> {
                 self.call_with_unit("date_trunc", unit, expr)
             }
             Ast::Position { expr, r#in } => self.call("strpos", &[r#in, expr]),
-            Ast::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+            Ast::Substring { expr, substring_from, substring_for, shorthand, special: _ } => {
                 // `substring(text FOR n)` begins at the first character.
                 let start = Ast::value(ast::Value::Number("1".to_owned(), false));
                 let from = substring_from.as_deref().or(substring_for.as_ref().map(|_| &start));
                 let arguments: Vec<_> = [Some(&**expr), from, substring_for.as_deref()].into_iter().flatten().collect();
-                self.call(if *shorthand { "substr" } else { "substring" }, &arguments)
+                let arguments = self.bind_all(arguments)?;
+                let name = if *shorthand { "substr" } else { "substring" };
+                Ok(self.as_in_flink("substring", &arguments).unwrap_or_else(|| self.builder().call(name, arguments))?)
             }
             Ast::Overlay { expr, overlay_what, overlay_from, overlay_for } => {
                 self.call_with("overlay", &[expr, overlay_what, overlay_from], overlay_for.as_deref())

@@ -15,7 +15,7 @@ pub(super) fn literal(literal: &ast::Value) -> Result<Typed, BindError> {
         ast::Value::SingleQuotedString(text)
         | ast::Value::EscapedStringLiteral(text)
         | ast::Value::UnicodeStringLiteral(text)
-        | ast::Value::DollarQuotedString(ast::DollarQuotedString { value: text, .. }) => Ok(string(text)),
+        | ast::Value::DollarQuotedString(ast::DollarQuotedString { value: text, tag: _ }) => Ok(string(text)),
         ast::Value::HexStringLiteral(digits) => Ok(super::cast(string(&format!("\\x{digits}")), &Type::Bytes, None)?),
         ast::Value::Placeholder(_) => Err(BindError::unsupported("a parameter")),
         _ => Err(BindError::unsupported(&format!("the literal {:.60}", literal.to_string()))),
@@ -37,7 +37,7 @@ pub(super) fn negated_number(mut operand: &Ast) -> Option<Result<Typed, String>>
                 operand = expr;
                 is_negative = !is_negative;
             }
-            Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), .. }) => {
+            Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span: _ }) => {
                 return Some(number(digits, is_negative));
             }
             _ => return None,
@@ -55,12 +55,14 @@ fn number(written: &str, is_negative: bool) -> Result<Typed, String> {
 impl Binder<'_> {
     /// Binds `INTERVAL '1 hour'`, `INTERVAL '1' HOUR`, `INTERVAL '1:30' HOUR TO MINUTE` or `INTERVAL n HOUR`.
     pub fn interval(&mut self, interval: &ast::Interval) -> Result<Typed, BindError> {
-        let value = self.bind(&interval.value)?;
+        let ast::Interval { value, leading_field, leading_precision, last_field, fractional_seconds_precision } =
+            interval;
+        let value = self.bind(value)?;
         let builder = self.builder();
-        let Some(first) = interval.leading_field.as_ref().map(unit_name) else {
+        let Some(first) = leading_field.as_ref().map(unit_name) else {
             return Ok(builder.coerce(value, &Type::Interval)?);
         };
-        let last = interval.last_field.as_ref().map_or_else(|| first.clone(), unit_name);
+        let last = last_field.as_ref().map_or_else(|| first.clone(), unit_name);
         let Some(written) = value.expr.as_constant().and_then(Value::as_text).map(str::trim) else {
             // A value that is no text, such as a column, is a number of units.
             let unit = builder.cast(string(&format!("1 {last}")), &Type::Interval)?;
@@ -75,7 +77,8 @@ impl Binder<'_> {
             _ => written.to_owned(),
         };
         let bound = builder.cast(string(&text), &Type::Interval)?;
-        let digits = interval.fractional_seconds_precision.or(interval.leading_precision.filter(|_| first == "second"));
+        // The precision of any other unit only says how many digits its number may have.
+        let digits = fractional_seconds_precision.or(leading_precision.filter(|_| first == "second"));
         match bound.expr.as_constant() {
             Some(Value::Interval(length)) if !is_whole(*length, &last, digits) => {
                 Err(format!("the interval is more exact than its unit; write INTERVAL '{text}'").into())

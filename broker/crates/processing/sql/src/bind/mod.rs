@@ -9,8 +9,10 @@ mod builder;
 mod coercion;
 mod collect;
 mod conditional;
+mod flink;
 mod foreign;
 mod function;
+mod json;
 mod literal;
 mod operator;
 mod order;
@@ -22,11 +24,13 @@ mod walk;
 
 use crate::SqlError;
 use crate::columns::derived_tags;
+use crate::dialect::Dialect;
 pub use aggregate::NAMES as AGGREGATE_NAMES;
 pub(crate) use aggregate::{BoundAggregate, aggregate, is_aggregate};
 use builder::Builder;
 pub(crate) use coercion::common_type;
 pub(crate) use collect::Finish;
+pub use flink::FLINK_MEANINGS;
 pub use foreign::FOREIGN_FUNCTIONS;
 pub(crate) use order::{sort_value, without_sort_value};
 use sql_expr::{Expr, Operation, Type, Value};
@@ -95,6 +99,13 @@ pub(crate) trait Scope {
     /// Returns the query's time zone, unless it is UTC.
     fn zone(&self) -> Option<&str>;
 
+    fn dialect(&self) -> Dialect {
+        Dialect::PostgreSql
+    }
+
+    /// Notes that a query in a [`Dialect::Doubtful`] gets PostgreSQL's result for this `difference`.
+    fn doubt(&mut self, _difference: &str) {}
+
     /// Returns the function of another dialect whose definition is being bound, if it is that.
     fn expanded_function(&self) -> Option<&str> {
         None
@@ -132,6 +143,26 @@ pub(crate) fn cast(value: Typed, to: &Type, zone: Option<&str>) -> Result<Typed,
 /// Applies a function or an operator, by its name in lower case or its symbol.
 pub(crate) fn call(name: &str, arguments: Vec<Typed>, zone: Option<&str>) -> Result<Typed, String> {
     Builder::new(zone, &[]).call(name, arguments)
+}
+
+/// Like [`call`], by the rules that a dialect has for operators.
+pub(crate) fn call_in(
+    dialect: Dialect,
+    name: &str,
+    arguments: Vec<Typed>,
+    zone: Option<&str>,
+) -> Result<Typed, String> {
+    Builder::new(zone, &[]).in_dialect(dialect).call(name, arguments)
+}
+
+/// Returns the text of an undeclared object as bytes, in which null is an object without fields.
+pub(crate) fn object_bytes(value: Typed) -> Result<Typed, String> {
+    let builder = Builder::new(None, &[]);
+    let object = builder
+        .call("coalesce", vec![builder.cast(value, &Type::Json)?, builder.call("jsonb_build_object", Vec::new())?])?;
+    // This fails for a value that is no object.
+    let object = builder.call("merge_objects", vec![builder.array(vec![object])?])?;
+    builder.call("convert_to", vec![builder.cast(object, &Type::Text)?, Typed::text("UTF8")])
 }
 
 /// Applies `NOT` to a condition.

@@ -1,6 +1,8 @@
-//! The order of undeclared fields. As JSON, `"10"` would be before `"9"`, and `…:00.5Z` before `…:00Z`.
+//! The order and the equality of undeclared fields. As JSON, `"10"` would be before `"9"`, `…:00.5Z` before `…:00Z`, and
+//! `"7"` would differ from 7.
 
 use super::{Builder, Typed};
+use crate::dialect::Dialect;
 use sql_expr::{Comparison, Expr, Operation, Type, Value, time};
 
 /// Returns what a value is ordered by. That is the value itself unless it is an `ANY` or an array of them.
@@ -9,6 +11,14 @@ pub(crate) fn sort_value(value: Typed, zone: Option<&str>) -> Typed {
         return value;
     }
     Typed { expr: Expr::Call(Operation::SortValue(zone.map(str::to_owned)), vec![value.expr]), ..value }
+}
+
+/// Returns what a value is tested for equality by. That is the value itself unless it is an `ANY` or an array of them.
+fn match_value(value: Typed) -> Typed {
+    if value.is_null() || value.ty != Type::Any && value.ty != Type::array(Type::Any) {
+        return value;
+    }
+    Typed { expr: Expr::Call(Operation::MatchValue, vec![value.expr]), ..value }
 }
 
 /// Reverses [`Builder::with_sort_value`].
@@ -68,6 +78,8 @@ impl Builder<'_> {
     pub(crate) fn test_in_order(self, operation: Operation, mut operands: Vec<Typed>) -> Result<Typed, String> {
         if is_inequality(&operation) {
             operands = operands.into_iter().map(|operand| sort_value(operand, self.zone)).collect();
+        } else if self.dialect != Dialect::Verbatim {
+            operands = operands.into_iter().map(match_value).collect();
         }
         self.test(operation, operands)
     }

@@ -25,7 +25,7 @@ struct TestScope {
 
 impl Scope for TestScope {
     fn intercept(&mut self, expr: &ast::Expr, guard: &[Expr]) -> Result<Option<Typed>, SqlError> {
-        Ok(matches!(expr, ast::Expr::Function(call) if function::name(call) == "probe").then(|| {
+        Ok(matches!(expr, ast::Expr::Function(call) if syntax::Call::of(call).name == "probe").then(|| {
             self.guard = guard.to_vec();
             Typed::null()
         }))

@@ -6,7 +6,9 @@ use super::{Binder, Typed};
 use crate::SqlError;
 use crate::error::{Locate, suggestion};
 use sql_expr::{Operation, Type};
-use sqlparser::ast::{self, ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, Expr as Ast, TimezoneInfo};
+use sqlparser::ast::{
+    self, ArrayElemTypeDef, CharLengthUnits, CharacterLength, DataType, ExactNumberInfo, Expr as Ast, TimezoneInfo,
+};
 use sqlparser::parser::Parser;
 
 /// Maximum depth of a type that a query writes or builds.
@@ -38,6 +40,11 @@ pub(crate) fn data_type(written: &DataType) -> Result<Type, String> {
         D::Real | D::Float4 | D::Float(ExactNumberInfo::Precision(1..=24)) => Type::Real,
         D::DoublePrecision | D::Double(ExactNumberInfo::None) | D::Float8 => Type::Double,
         D::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(25..=53)) => Type::Double,
+        D::Varchar(Some(length)) | D::CharacterVarying(Some(length)) | D::CharVarying(Some(length))
+            if matches!(length, CharacterLength::IntegerLength { length: _, unit: Some(CharLengthUnits::Octets) }) =>
+        {
+            return Err("a length in OCTETS is not supported; give it in characters".to_owned());
+        }
         D::Text | D::String(None) | D::Varchar(_) | D::CharacterVarying(_) | D::CharVarying(_) => Type::Text,
         D::Bytea | D::Bytes(None) | D::Varbinary(None) => Type::Bytes,
         D::Date => Type::Date,
@@ -75,12 +82,15 @@ fn numeric(limits: &ExactNumberInfo) -> Result<Type, String> {
 
 fn row(written: &[ast::StructField]) -> Result<Type, String> {
     let mut fields: Vec<(String, Type)> = Vec::new();
-    for field in written {
-        let name = &field.field_name.as_ref().ok_or("each field of a row needs a name")?.value;
+    for ast::StructField { field_name, field_type, options } in written {
+        if options.is_some() {
+            return Err("options of a field are not supported".to_owned());
+        }
+        let name = &field_name.as_ref().ok_or("each field of a row needs a name")?.value;
         if fields.iter().any(|(earlier, _)| earlier == name) {
             return Err(format!("the row has the field `{name}` twice"));
         }
-        fields.push((name.clone(), data_type(&field.field_type)?));
+        fields.push((name.clone(), data_type(field_type)?));
     }
     Ok(Type::Row(fields))
 }
@@ -104,18 +114,20 @@ pub(super) fn check_size(whole: Type) -> Result<Type, String> {
 }
 
 /// Returns the length of a `VARCHAR` or the precision of a time, also from within another type.
-fn limit(written: &DataType) -> Option<u64> {
+pub(super) fn limit(written: &DataType) -> Option<u64> {
     match written {
         DataType::Varchar(length) | DataType::CharacterVarying(length) | DataType::CharVarying(length) => {
             match length {
-                Some(CharacterLength::IntegerLength { length, .. }) => Some(*length),
+                Some(CharacterLength::IntegerLength { length, unit: _ }) => Some(*length),
                 Some(CharacterLength::Max) | None => None,
             }
         }
         DataType::Time(digits, _) | DataType::Timestamp(digits, _) => digits.filter(|digits| *digits < 6),
         DataType::Array(ArrayElemTypeDef::SquareBracket(part, _) | ArrayElemTypeDef::Qualified(part, _)) => limit(part),
         DataType::Map(key, value, _) => limit(key).or_else(|| limit(value)),
-        DataType::Struct(fields, _) => fields.iter().find_map(|field| limit(&field.field_type)),
+        DataType::Struct(fields, _) => {
+            fields.iter().find_map(|ast::StructField { field_type, field_name: _, options: _ }| limit(field_type))
+        }
         _ => None,
     }
 }
@@ -143,8 +155,8 @@ impl Binder<'_> {
     fn cast_to(&mut self, operand: &Ast, ty: &Type, is_try: bool) -> Result<Typed, BindError> {
         let (operation, parts): (_, Vec<_>) = match (operand, row_values(operand), ty) {
             (Ast::Nested(inner), _, Type::Array(_)) => return self.cast_to(inner, ty, is_try),
-            (Ast::Array(array), _, Type::Array(element)) if !is_try => {
-                (Operation::Array, array.elem.iter().map(|part| (part, &**element)).collect())
+            (Ast::Array(ast::Array { elem, named: _ }), _, Type::Array(element)) if !is_try => {
+                (Operation::Array, elem.iter().map(|part| (part, &**element)).collect())
             }
             (_, Some(values), Type::Row(fields)) if !is_try && values.len() == fields.len() => {
                 (Operation::Row, values.into_iter().zip(fields.iter().map(|(_, ty)| ty)).collect())

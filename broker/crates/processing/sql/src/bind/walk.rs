@@ -2,8 +2,10 @@
 
 use super::{Builder, Scope, Typed};
 use crate::SqlError;
+use crate::syntax::Call;
 use sql_expr::{Expr, Operation, Type};
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, Spanned, UnaryOperator};
+use sqlparser::tokenizer::Span;
 
 /// Binds the parts of one expression.
 pub(super) struct Binder<'a> {
@@ -25,6 +27,14 @@ impl BindError {
         Self::Unplaced(format!("{feature} is not supported"))
     }
 
+    /// Gives it this place, unless it has one.
+    pub fn within(self, span: Span) -> SqlError {
+        match self {
+            Self::Placed(error) => error,
+            Self::Unplaced(message) => SqlError::at(span, message),
+        }
+    }
+
     /// Gives it the place of `syntax`, unless it has one.
     pub fn at(self, syntax: &dyn Spanned) -> SqlError {
         match self {
@@ -40,7 +50,7 @@ impl<'a> Binder<'a> {
     }
 
     pub fn builder(&self) -> Builder<'_> {
-        Builder::new(self.scope.zone(), &self.guard)
+        Builder::new(self.scope.zone(), &self.guard).in_dialect(self.scope.dialect())
     }
 
     pub fn bind(&mut self, expr: &Ast) -> Result<Typed, SqlError> {
@@ -74,22 +84,28 @@ impl<'a> Binder<'a> {
             Ast::Identifier(name) => self.path(std::slice::from_ref(name)),
             Ast::CompoundIdentifier(names) => self.path(names),
             Ast::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
-            Ast::Value(literal) => super::literal::literal(&literal.value),
+            Ast::Value(ast::ValueWithSpan { value, span: _ }) => super::literal::literal(value),
             Ast::Interval(interval) => self.interval(interval),
-            Ast::TypedString(typed) => self.cast(&Ast::Value(typed.value.clone()), &typed.data_type, false),
-            Ast::Cast { kind, expr, data_type, format: None } => {
-                self.cast(expr, data_type, matches!(kind, ast::CastKind::TryCast | ast::CastKind::SafeCast))
+            Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
+                self.cast(&Ast::Value(value.clone()), data_type, false)
             }
+            Ast::Cast { kind, expr, data_type, format: None } => match kind {
+                // Flink does not have this spelling.
+                ast::CastKind::DoubleColon => self.cast(expr, data_type, false),
+                ast::CastKind::Cast => self.standard_cast(expr, data_type, false),
+                ast::CastKind::TryCast | ast::CastKind::SafeCast => self.standard_cast(expr, data_type, true),
+            },
             Ast::UnaryOp { op, expr } => self.unary(*op, expr),
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
-            Ast::Function(function) => self.function(function),
-            Ast::Case { operand, conditions, else_result, .. } => {
-                let branches: Vec<_> = conditions.iter().map(|branch| (&branch.condition, &branch.result)).collect();
+            Ast::Function(function) => self.function(&Call::of(function)),
+            Ast::Case { operand, conditions, else_result, case_token: _, end_token: _ } => {
+                let branches: Vec<_> =
+                    conditions.iter().map(|ast::CaseWhen { condition, result }| (condition, result)).collect();
                 self.case(operand.as_deref(), &branches, else_result.as_deref())
             }
             Ast::Tuple(fields) => self.call("row", &fields.iter().collect::<Vec<_>>()),
-            Ast::Array(array) => {
-                let elements = self.bind_all(&array.elem)?;
+            Ast::Array(ast::Array { elem, named: _ }) => {
+                let elements = self.bind_all(elem)?;
                 Ok(self.builder().array(elements)?)
             }
             // Texts are always compared by their bytes, which is what this collation asks for.
@@ -137,9 +153,9 @@ impl<'a> Binder<'a> {
 /// Returns the error for syntax that the binder does not know.
 pub(super) fn unsupported(expr: &Ast) -> BindError {
     BindError::unsupported(match expr {
-        Ast::Subquery(_) | Ast::Exists { .. } | Ast::In { target: ast::InTarget::Subquery(_), .. } => {
-            "a subquery at this place"
-        }
+        Ast::Subquery(_)
+        | Ast::Exists { .. }
+        | Ast::In { target: ast::InTarget::Subquery(_), expr: _, negated: _, global: _ } => "a subquery at this place",
         Ast::GroupingSets(_) | Ast::Cube(_) | Ast::Rollup(_) => "a grouping set at this place",
         Ast::Collate { .. } => "COLLATE with another collation than \"C\"",
         Ast::Cast { .. } => "FORMAT in a cast",

@@ -2,6 +2,7 @@
 
 use crate::bind::Tags;
 use crate::columns::Id;
+use crate::dialect::Dialect;
 use crate::exprs::{TRUE, is_not_null, untyped, used_columns};
 use crate::tree::{Clock, Core, Join, KeyedKind, LookUp, Method, Node, Op, Traits, preserves_right};
 use crate::{Place, Planner, SqlError};
@@ -98,6 +99,10 @@ impl Planner<'_> {
     /// Lets a windowed stream look up a compacted topic, because windows could not close if the topic updated their
     /// rows. Where results are corrected, it is joined with the table instead. Returns true if it has chosen either.
     fn choose_look_up(&mut self, join: &mut Join, is_windowed: bool) -> bool {
+        // Flink has a regular join here.
+        if self.dialect == Dialect::Flink && !self.corrects() {
+            return false;
+        }
         let is_table = |side: &Node| matches!(&side.core, Core::Scan(scan) if scan.is_table);
         let can_be_stream = |side: &Node| if self.corrects() { !is_table(side) } else { !side.traits.retracts };
         let is_stream = |side: &Node| can_be_stream(side) && (is_windowed || self.has_windows(side));
@@ -133,10 +138,27 @@ impl Planner<'_> {
             }
     }
 
+    /// Returns an undeclared field of two sides as it is, if they read it from one topic and one of them is grouped by it.
+    /// A group tells 7 from `"7"`, so each row then finds only its own one.
+    fn keys_of_own_groups<'e>(&self, join: &Join, left: &'e Expr, right: &'e Expr) -> Option<(&'e Expr, &'e Expr)> {
+        let origin = |side: &Node, key: &'e Expr| {
+            let (Expr::Call(Operation::MatchValue, _), [plain @ Expr::Column(id)]) = (key, key.operands()) else {
+                return None;
+            };
+            let (scan, part) = self.columns[*id].source.as_ref()?;
+            let is_grouped = side.traits.unique_key.as_ref().is_some_and(|unique| unique.contains(id));
+            Some((plain, (self.topics.get(scan), part), is_grouped))
+        };
+        let (left, left_field, is_left_grouped) = origin(&join.left, left)?;
+        let (right, right_field, is_right_grouped) = origin(&join.right, right)?;
+        (left_field == right_field && (is_left_grouped || is_right_grouped)).then_some((left, right))
+    }
+
     /// Moves the equalities between the two sides from the conditions of a join to its keys.
     fn extract_keys(&mut self, join: &mut Join) {
         for condition in std::mem::take(&mut join.conditions) {
             if let Some((right, Comparison::Equal, left)) = self.compared_sides(join, &condition) {
+                let (left, right) = self.keys_of_own_groups(join, left, right).unwrap_or((left, right));
                 let left = join.left.compute(untyped(left.clone()), None, &mut self.columns);
                 let right = join.right.compute(untyped(right.clone()), None, &mut self.columns);
                 join.keys.push((left, right));

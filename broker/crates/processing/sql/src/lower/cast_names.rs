@@ -27,7 +27,7 @@ fn name_casts(expr: &mut Expr, columns: &Columns) {
 fn path(expr: &Expr, columns: &Columns) -> Option<String> {
     match (expr, expr.operands()) {
         (Expr::Column(id), _) => Some(format!("{:.100}", columns[*id].name)).filter(|name| !name.is_empty()),
-        (Expr::Call(Operation::Subscript, _), [object, Expr::Constant(Value::Text(name))]) => {
+        (Expr::Call(Operation::Subscript | Operation::Member, _), [object, Expr::Constant(Value::Text(name))]) => {
             Some(format!("{}.{:.100}", path(object, columns)?, &**name))
         }
         (Expr::Call(Operation::Subscript | Operation::Field(_), _), [whole, ..]) => path(whole, columns),

@@ -127,6 +127,13 @@ impl Lowering<'_> {
             if matches!(&op, Op::Compute(result, _) | Op::Call(Call { result, .. }) if !needed.contains(result)) {
                 continue;
             }
+            if matches!(&op, Op::Compute(result, _) if self.columns[*result].is_processing_time)
+                && !self.request.settings.is_verbatim
+            {
+                let message = "PROCTIME() is the clock in Flink, which would give other results when a record is read again; \
+                               it is supported only for FOR SYSTEM_TIME AS OF, so write _timestamp for the time of the record";
+                return Err(SqlError::at(Span::empty(), message));
+            }
             needed.extend(op.uses());
             if let Op::LookUp(look_up) = &mut op {
                 self.fill_table(look_up, &needed)?;

@@ -5,14 +5,17 @@ use sqlparser::tokenizer::TokenWithSpan;
 
 /// The tokens of each form, its name, and what to do instead. `|` separates alternatives. `…` skips tokens within the
 /// same parentheses, but no `THEN`.
-const FORMS: [(&str, &str, &str); 19] = [
+const FORMS: [(&str, &str, &str); 21] = [
     (
         "MATCH_RECOGNIZE (",
         "MATCH_RECOGNIZE",
         "compare a row with earlier ones by lag(…) OVER, or write an aggregate plugin",
     ),
     ("TIMECOL =>", "a named argument", "write TUMBLE(TABLE topic, DESCRIPTOR(time), INTERVAL '1' HOUR)"),
-    ("JSON_OBJECT ( … VALUE|:", "JSON_OBJECT", "write jsonb_build_object('name', value)"),
+    ("JSON_OBJECT ( … UNIQUE", "UNIQUE KEYS in JSON_OBJECT", "leave it out; the last value of a name counts"),
+    ("JSON_OBJECT|JSON_ARRAY ( … FORMAT JSON", "FORMAT JSON", "cast the value to JSON"),
+    ("JSON_ARRAY ( SELECT|WITH", "JSON_ARRAY of a subquery", "write (SELECT json_arrayagg(value) FROM …)"),
+    ("SELECT FROM", "SELECT without columns", "select a constant such as 1"),
     ("JSON_OBJECTAGG (", "JSON_OBJECTAGG", "write jsonb_object_agg(name, value)"),
     (
         "JSON_VALUE ( … ON EMPTY|ERROR",
@@ -31,7 +34,6 @@ const FORMS: [(&str, &str, &str); 19] = [
         "write BETWEEN a AND b, or BETWEEN least(a, b) AND greatest(a, b)",
     ),
     ("GROUP BY DISTINCT", "GROUP BY DISTINCT", "name each set once in GROUPING SETS (…)"),
-    (") . *", "`*` for the fields of a column", "name each field, as in address.city"),
     ("USING <|>", "USING in ORDER BY", "write ASC or DESC"),
     ("ROWS FROM (", "ROWS FROM", "join several UNNEST(…) WITH ORDINALITY by their numbers"),
     ("AT LOCAL", "AT LOCAL", "cast to TIMESTAMP or TIMESTAMPTZ, which uses the zone of the query"),

@@ -1,20 +1,30 @@
 //! Parses the text of a query, within limits that bound the time and the stack of all later phases.
 
+mod call;
+mod clauses;
 mod dialect;
 mod forms;
+mod signs;
 mod subqueries;
+#[cfg(test)]
+mod tests;
 mod tokens;
 mod topics;
 mod types;
 
 use crate::SqlError;
+pub(crate) use call::{Call, CallPart, positional, value_of};
+pub(crate) use clauses::{Definition, Factor, FactorKind, QueryClauses, SelectClauses, alias_parts, sorted_value};
 use dialect::QueryDialect;
+pub(crate) use signs::Signs;
 use sqlparser::ast::{self, BinaryOperator};
 use sqlparser::keywords::ALL_KEYWORDS;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Whitespace};
 pub(crate) use subqueries::{ValueSubquery, subqueries_in, value_subqueries};
-pub(crate) use tokens::{APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, ROW_TIME, WINDOW_FUNCTIONS};
+pub(crate) use tokens::{
+    ALL_FIELDS_QUOTE, APPLY_CHANGES, EVENTS_QUOTE, PARTITION_ARGUMENT, ROW_TIME, WINDOW_FUNCTIONS,
+};
 pub(crate) use topics::topics;
 
 /// Maximum length of a query in bytes.
@@ -35,6 +45,11 @@ pub(crate) fn query(text: &str) -> Result<Box<ast::Query>, SqlError> {
         let inner = tokens::subqueries(&tokens).into_iter().find_map(|subquery| parse(subquery).err());
         forms::unsupported(&tokens).or_else(|| tokens::hint(&tokens)).or(inner).unwrap_or(error)
     })
+}
+
+/// Returns what the text of a query shows about its dialect.
+pub(crate) fn signs(text: &str) -> Result<Signs, SqlError> {
+    Ok(Signs::of(&tokenize(text)?))
 }
 
 /// Calls `parse` with a parser of `text`, and fails if tokens are left.
@@ -73,7 +88,7 @@ fn parse_all<T>(
     let mut parser = Parser::new(dialect).with_recursion_limit(MAX_RECURSION).with_tokens_with_locations(tokens);
     let parsed = parse(&mut parser)?;
     match parser.peek_token() {
-        TokenWithSpan { token: Token::EOF, .. } => Ok(parsed),
+        TokenWithSpan { token: Token::EOF, span: _ } => Ok(parsed),
         TokenWithSpan { token, span } => Err(SqlError::at(span, format!("`{token}` is not expected here"))),
     }
 }
@@ -137,7 +152,7 @@ impl<'a> SubqueryTest<'a> {
             ast::Expr::In { expr, target: ast::InTarget::Subquery(query), negated, global: false } => {
                 Some(Self { query, operand: Some(expr), is_negated: *negated })
             }
-            ast::Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+            ast::Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, is_some: _ }
             | ast::Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right }
                 if let ast::Expr::Subquery(query) = &**right =>
             {
@@ -154,11 +169,6 @@ pub(crate) fn single_ident(name: &ast::ObjectName) -> Option<&ast::Ident> {
         [part] => part.as_ident(),
         _ => None,
     }
-}
-
-/// Returns true for the name of the function `generate_series`.
-pub(crate) fn is_series(name: &ast::ObjectName) -> bool {
-    single_ident(name).is_some_and(|name| name.value.eq_ignore_ascii_case("generate_series"))
 }
 
 /// Returns the name of a topic or a column as a query can write it at any place.

@@ -1,7 +1,7 @@
 //! Finds the subqueries that stand for values. The binder refuses one in an expression that this does not look into.
 
-use super::{SubqueryTest, conjuncts};
-use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem};
+use super::{Call, SelectClauses, SubqueryTest, conjuncts, sorted_value};
+use sqlparser::ast::{self, Expr, SelectItem};
 
 /// A subquery that stands for its only value, or for whether it has a row.
 #[derive(Clone, Copy)]
@@ -11,13 +11,16 @@ pub(crate) struct ValueSubquery<'a> {
 }
 
 /// Returns those in the clauses of a `SELECT`, without those in `FROM` and the tests that `WHERE` turns into joins.
-pub(crate) fn value_subqueries<'a>(select: &'a ast::Select, order: &'a [ast::OrderByExpr]) -> Vec<ValueSubquery<'a>> {
-    let items = select.projection.iter().filter_map(|item| match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+pub(crate) fn value_subqueries<'a>(
+    select: &SelectClauses<'a>,
+    order: &'a [ast::OrderByExpr],
+) -> Vec<ValueSubquery<'a>> {
+    let items = select.items.iter().filter_map(|item| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, alias: _ } => Some(expr),
         _ => None,
     });
-    let conditions = select.selection.iter().flat_map(conjuncts).filter(|it| SubqueryTest::of(it).is_none());
-    let later = select.having.iter().chain(&select.qualify).chain(order.iter().map(|key| &key.expr));
+    let conditions = select.row_condition.into_iter().flat_map(conjuncts).filter(|it| SubqueryTest::of(it).is_none());
+    let later = select.group_condition.into_iter().chain(select.window_condition).chain(order.iter().map(sorted_value));
     items.chain(conditions).chain(later).flat_map(subqueries_in).collect()
 }
 
@@ -25,7 +28,7 @@ pub(crate) fn value_subqueries<'a>(select: &'a ast::Select, order: &'a [ast::Ord
 pub(crate) fn subqueries_in(expr: &Expr) -> Vec<ValueSubquery<'_>> {
     match expr {
         Expr::Subquery(query) => vec![ValueSubquery { query, tests_existence: false }],
-        Expr::Exists { subquery, .. } => vec![ValueSubquery { query: subquery, tests_existence: true }],
+        Expr::Exists { subquery, negated: _ } => vec![ValueSubquery { query: subquery, tests_existence: true }],
         _ => operands(expr).into_iter().flat_map(subqueries_in).collect(),
     }
 }
@@ -39,32 +42,28 @@ fn operands(expr: &Expr) -> Vec<&Expr> {
         | Expr::IsNotTrue(expr)
         | Expr::IsFalse(expr)
         | Expr::IsNotFalse(expr)
-        | Expr::UnaryOp { expr, .. }
-        | Expr::Cast { expr, .. }
-        | Expr::Extract { expr, .. }
-        | Expr::Ceil { expr, .. }
-        | Expr::Floor { expr, .. }
-        | Expr::CompoundFieldAccess { root: expr, .. } => vec![expr],
-        Expr::BinaryOp { left, right, .. }
+        | Expr::UnaryOp { expr, op: _ }
+        | Expr::Cast { expr, kind: _, data_type: _, format: _ }
+        | Expr::Extract { expr, field: _, syntax: _ }
+        | Expr::Ceil { expr, field: _ }
+        | Expr::Floor { expr, field: _ }
+        | Expr::CompoundFieldAccess { root: expr, access_chain: _ } => vec![expr],
+        Expr::BinaryOp { left, right, op: _ }
         | Expr::IsDistinctFrom(left, right)
         | Expr::IsNotDistinctFrom(left, right)
-        | Expr::Like { expr: left, pattern: right, .. }
-        | Expr::ILike { expr: left, pattern: right, .. }
+        | Expr::Like { expr: left, pattern: right, negated: _, any: _, escape_char: _ }
+        | Expr::ILike { expr: left, pattern: right, negated: _, any: _, escape_char: _ }
         | Expr::AtTimeZone { timestamp: left, time_zone: right } => vec![left, right],
-        Expr::Between { expr, low, high, .. } => vec![expr, low, high],
-        Expr::In { expr, target: ast::InTarget::List(list), .. } => [&**expr].into_iter().chain(list).collect(),
-        Expr::Tuple(items) | Expr::Array(ast::Array { elem: items, .. }) => items.iter().collect(),
-        Expr::Case { operand, conditions, else_result, .. } => {
-            let branches = conditions.iter().flat_map(|branch| [&branch.condition, &branch.result]);
+        Expr::Between { expr, low, high, negated: _ } => vec![expr, low, high],
+        Expr::In { expr, target: ast::InTarget::List(list), negated: _, global: _ } => {
+            [&**expr].into_iter().chain(list).collect()
+        }
+        Expr::Tuple(items) | Expr::Array(ast::Array { elem: items, named: _ }) => items.iter().collect(),
+        Expr::Case { operand, conditions, else_result, case_token: _, end_token: _ } => {
+            let branches = conditions.iter().flat_map(|ast::CaseWhen { condition, result }| [condition, result]);
             operand.as_deref().into_iter().chain(branches).chain(else_result.as_deref()).collect()
         }
-        Expr::Function(ast::Function { args: FunctionArguments::List(list), filter, .. }) => {
-            let arguments = list.args.iter().filter_map(|argument| match argument {
-                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
-                _ => None,
-            });
-            arguments.chain(filter.as_deref()).collect()
-        }
+        Expr::Function(function) => Call::of(function).operands(),
         _ => Vec::new(),
     }
 }

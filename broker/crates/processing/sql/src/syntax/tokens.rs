@@ -9,7 +9,10 @@
 //! | `SESSION(t PARTITION BY k, …)` | a named argument after `t` |
 //! | `LATERAL UNNEST(…)` | `UNNEST(…)` |
 //! | `ASOF JOIN` | `GLOBAL JOIN`, which no query may write |
-//! | `$rowtime` | an identifier |
+//! | `$rowtime`, and an alias without `AS` that is a keyword of another dialect | an identifier |
+//! | `JSON_OBJECT(KEY k VALUE v)`, `JSON_OBJECT(k: v)` | `JSON_OBJECT(k, v)` |
+//! | `(x).*` | a field `*` in [`ALL_FIELDS_QUOTE`] |
+//! | `x ISNULL`, `EXISTS (SELECT FROM …)` | `x IS NULL`, `EXISTS (SELECT 1 FROM …)` |
 
 use crate::SqlError;
 use sqlparser::keywords::Keyword;
@@ -19,6 +22,8 @@ use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Word};
 pub(crate) const APPLY_CHANGES: &str = "APPLY_CHANGES";
 /// The quote of a topic whose change events are applied. No text can have it, and a name can stand where a call cannot.
 pub(crate) const EVENTS_QUOTE: char = '[';
+/// The quote of the field that stands for all fields. No text can have it.
+pub(crate) const ALL_FIELDS_QUOTE: char = '[';
 /// The window functions, whose first argument in `FROM` is a topic.
 pub(crate) const WINDOW_FUNCTIONS: [&str; 4] = ["TUMBLE", "HOP", "CUMULATE", "SESSION"];
 
@@ -30,6 +35,68 @@ pub(crate) const ROW_TIME: &str = "$rowtime";
 
 /// The words with which a join can begin.
 const JOIN_WORDS: [&str; 7] = ["JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL"];
+
+/// The words with which a clause after a result or an item of `FROM` can begin.
+const CLAUSE_WORDS: [&str; 15] = [
+    "FROM",
+    "WHERE",
+    "GROUP",
+    "HAVING",
+    "WINDOW",
+    "QUALIFY",
+    "ORDER",
+    "LIMIT",
+    "OFFSET",
+    "FETCH",
+    "UNION",
+    "INTERSECT",
+    "EXCEPT",
+    "ON",
+    "USING",
+];
+
+/// The keywords that need something after them. At the end of a result or of an item of `FROM`, they are names.
+const NAMES_AT_END: [&str; 30] = [
+    "ANALYZE",
+    "CLUSTER",
+    "CONNECT",
+    "DISTRIBUTE",
+    "DIV",
+    "EXCLUDE",
+    "EXPLAIN",
+    "FILTER",
+    "FORMAT",
+    "GLOB",
+    "MATCH",
+    "MEMBER",
+    "MINUS",
+    "OPEN",
+    "OPERATOR",
+    "OUTPUT",
+    "PARTITION",
+    "PIVOT",
+    "PREWHERE",
+    "REGEXP",
+    "RLIKE",
+    "SAMPLE",
+    "SET",
+    "SETTINGS",
+    "SORT",
+    "START",
+    "UNPIVOT",
+    "VALUES",
+    "VIEW",
+    "XOR",
+];
+
+/// The keywords that are names only at the end of a result.
+const LABELS: [&str; 8] = ["BETWEEN", "COLLATE", "ILIKE", "IN", "IS", "LATERAL", "LIKE", "SIMILAR"];
+
+/// The words after which an operand begins.
+const BEFORE_OPERANDS: [&str; 19] = [
+    "AS", "ON", "AND", "OR", "NOT", "LIKE", "ILIKE", "FROM", "JOIN", "SELECT", "DISTINCT", "WHERE", "BY", "HAVING",
+    "QUALIFY", "CASE", "WHEN", "THEN", "ELSE",
+];
 
 /// Maximum depth of parentheses and brackets.
 const MAX_NESTING: usize = 48;
@@ -66,23 +133,34 @@ pub(super) fn check_nesting(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
 }
 
 /// Returns true if the token is one of these words, in any case and without quotes.
-fn is_word(token: Option<&TokenWithSpan>, words: &[&str]) -> bool {
-    matches!(token.map(|token| &token.token), Some(Token::Word(Word { value, quote_style: None, .. }))
+pub(super) fn is_word(token: Option<&TokenWithSpan>, words: &[&str]) -> bool {
+    matches!(token.map(|token| &token.token), Some(Token::Word(Word { value, quote_style: None, keyword: _ }))
         if words.iter().any(|word| value.eq_ignore_ascii_case(word)))
 }
 
-fn is_token(token: Option<&TokenWithSpan>, expected: &Token) -> bool {
+pub(super) fn is_token(token: Option<&TokenWithSpan>, expected: &Token) -> bool {
     token.is_some_and(|token| token.token == *expected)
+}
+
+/// Returns true if an operand can end with this token.
+fn ends_operand(token: Option<&TokenWithSpan>) -> bool {
+    match token.map(|token| &token.token) {
+        Some(Token::Word(_)) => !is_word(token, &BEFORE_OPERANDS),
+        Some(Token::RParen | Token::RBracket | Token::Number(..) | Token::SingleQuotedString(_)) => true,
+        _ => false,
+    }
 }
 
 /// Returns true if a word between these tokens belongs to a join, and is no name.
 fn begins_join(before: Option<&TokenWithSpan>, after: Option<&TokenWithSpan>) -> bool {
-    let follows_operand = match before.map(|token| &token.token) {
-        Some(Token::Word(_)) => !is_word(before, &["AS", "ON", "AND", "OR", "NOT", "LIKE", "FROM", "JOIN"]),
-        Some(Token::RParen | Token::RBracket | Token::Number(..) | Token::SingleQuotedString(_)) => true,
-        _ => false,
-    };
-    follows_operand && is_word(after, &JOIN_WORDS)
+    ends_operand(before) && is_word(after, &JOIN_WORDS)
+}
+
+/// Returns true if a result or an item of `FROM` ends before this token.
+fn follows_item(token: Option<&TokenWithSpan>) -> bool {
+    token.is_none_or(|token| matches!(token.token, Token::Comma | Token::RParen))
+        || is_word(token, &CLAUSE_WORDS)
+        || is_word(token, &JOIN_WORDS)
 }
 
 fn identifier(value: String, span: Span) -> TokenWithSpan {
@@ -98,6 +176,9 @@ enum Context {
     WindowArguments,
     /// `TABLE(…)`, whose parentheses are dropped.
     Wrapper,
+    /// The arguments of `JSON_OBJECT`, before or after the name of a field.
+    JsonName,
+    JsonValue,
 }
 
 /// Copies tokens one by one, and tracks just enough of the grammar to know where a topic can stand.
@@ -110,6 +191,8 @@ struct Rewriter<'a> {
     outer: Vec<Context>,
     /// Whether the next token is where a topic can stand.
     expects_topic: bool,
+    /// The number of `CASE` without their `END`.
+    open_cases: usize,
 }
 
 /// Returns the tokens of the one query in `text`, in the forms that the parser knows.
@@ -120,11 +203,19 @@ pub(super) fn rewrite(text: &str, tokens: &[TokenWithSpan]) -> Result<Vec<TokenW
     if let Some([_, global, _]) = rest.windows(3).find(is_global) {
         return Err(SqlError::unsupported(global.span, "GLOBAL JOIN"));
     }
-    let mut rewriter =
-        Rewriter { text, written: Vec::new(), context: Context::Expression, outer: Vec::new(), expects_topic: false };
+    let mut rewriter = Rewriter {
+        text,
+        written: Vec::new(),
+        context: Context::Expression,
+        outer: Vec::new(),
+        expects_topic: false,
+        open_cases: 0,
+    };
     while let Some((token, following)) = rest.split_first() {
         let skipped = if std::mem::take(&mut rewriter.expects_topic) {
             rewriter.at_topic(token, following)
+        } else if rewriter.respell(token, following) {
+            0
         } else {
             rewriter.elsewhere(token, following)
         };
@@ -136,7 +227,7 @@ pub(super) fn rewrite(text: &str, tokens: &[TokenWithSpan]) -> Result<Vec<TokenW
 impl Rewriter<'_> {
     fn enter(&mut self, context: Context) {
         self.outer.push(std::mem::replace(&mut self.context, context));
-        self.expects_topic = context != Context::Expression;
+        self.expects_topic = !matches!(context, Context::Expression | Context::JsonName);
     }
 
     /// Rewrites a token where a topic can stand. Returns how many of the `following` ones it has also consumed.
@@ -189,6 +280,63 @@ impl Rewriter<'_> {
         is_enclosed.then_some((name, span, joined.len() + 3))
     }
 
+    /// Writes a token of PostgreSQL's grammar in a form that the parser knows. Returns false if it needs no other form.
+    fn respell(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> bool {
+        let has = |words: &[&str]| is_word(Some(token), words);
+        let last = self.written.last();
+        let before_last = self.written.iter().rev().nth(1);
+        let next = following.first();
+        let is_field = is_token(last, &Token::Period);
+        let is_label = self.context == Context::Select
+            && ends_operand(last)
+            && !is_word(next, &JOIN_WORDS)
+            && (has(&LABELS) || has(&["END"]) && self.open_cases == 0);
+        let replacement = match &token.token {
+            Token::Mul if is_field && is_any_of(before_last, &[Token::RParen, Token::RBracket]) => {
+                vec![Token::make_word("*", Some(ALL_FIELDS_QUOTE))]
+            }
+            _ if is_field => return false,
+            Token::Word(word) if (has(&NAMES_AT_END) || is_label) && follows_item(next) => {
+                vec![identifier(word.value.clone(), token.span).token]
+            }
+            _ if has(&["ISNULL"]) && ends_operand(last) => vec![Token::make_keyword("IS"), Token::make_keyword("NULL")],
+            _ if has(&["FROM"]) && is_word(last, &["SELECT"]) && self.is_in_exists() => {
+                self.written.push(TokenWithSpan::new(Token::Number("1".to_owned(), false), token.span));
+                return false;
+            }
+            _ if self.context == Context::JsonName
+                && has(&["KEY"])
+                && !ends_operand(last)
+                && begins_json_name(following) =>
+            {
+                Vec::new()
+            }
+            _ if self.context == Context::JsonName
+                && (token.token == Token::Colon || has(&["VALUE"]) && ends_operand(last)) =>
+            {
+                self.context = Context::JsonValue;
+                vec![Token::Comma]
+            }
+            // MySQL separates a name from its value with a comma.
+            Token::Comma if matches!(self.context, Context::JsonName | Context::JsonValue) => {
+                self.context = if self.context == Context::JsonName { Context::JsonValue } else { Context::JsonName };
+                return false;
+            }
+            _ => {
+                self.open_cases = (self.open_cases + usize::from(has(&["CASE"]))).saturating_sub(has(&["END"]).into());
+                return false;
+            }
+        };
+        self.written.extend(replacement.into_iter().map(|new| TokenWithSpan::new(new, token.span)));
+        true
+    }
+
+    /// Returns true if the last token is the first one within `EXISTS (…)`.
+    fn is_in_exists(&self) -> bool {
+        let mut earlier = self.written.iter().rev().skip(1);
+        is_token(earlier.next(), &Token::LParen) && is_word(earlier.next(), &["EXISTS"])
+    }
+
     /// Like [`Self::at_topic`], for a token at any other place.
     fn elsewhere(&mut self, token: &TokenWithSpan, following: &[TokenWithSpan]) -> usize {
         let has = |words: &[&str]| is_word(Some(token), words);
@@ -211,6 +359,7 @@ impl Rewriter<'_> {
                 self.written.push(TokenWithSpan::new(Token::make_keyword("GLOBAL"), token.span));
                 return 0;
             }
+            Token::LParen if is_word(self.written.last(), &["JSON_OBJECT"]) => self.enter(Context::JsonName),
             Token::LParen | Token::LBracket => self.enter(Context::Expression),
             Token::RParen | Token::RBracket => {
                 let ended = std::mem::replace(&mut self.context, self.outer.pop().unwrap_or(Context::Expression));
@@ -251,11 +400,27 @@ impl Rewriter<'_> {
     }
 }
 
+fn is_any_of(token: Option<&TokenWithSpan>, expected: &[Token]) -> bool {
+    token.is_some_and(|token| expected.contains(&token.token))
+}
+
+/// Returns true if the tokens after the word `KEY` are the name of a field. Otherwise that word is a column.
+fn begins_json_name(tokens: &[TokenWithSpan]) -> bool {
+    match tokens.first().map(|token| &token.token) {
+        Some(Token::Word(_)) => !is_word(tokens.first(), &["VALUE"]),
+        Some(Token::SingleQuotedString(_) | Token::Number(..) | Token::LParen) => true,
+        _ => false,
+    }
+}
+
 /// Returns true if the token can be a part of a topic's name without quotes.
 fn is_in_topic(token: &TokenWithSpan) -> bool {
     matches!(
         token.token,
-        Token::Word(Word { quote_style: None, .. }) | Token::Number(..) | Token::Period | Token::Minus
+        Token::Word(Word { quote_style: None, value: _, keyword: _ })
+            | Token::Number(..)
+            | Token::Period
+            | Token::Minus
     )
 }
 

@@ -1,8 +1,12 @@
 //! Finds the topics that a query names. It skips the forms that planning refuses.
 
-use super::{EVENTS_QUOTE, SubqueryTest, conjuncts, refers_to, single_ident, value_subqueries};
+use super::{
+    Definition, EVENTS_QUOTE, Factor, FactorKind, QueryClauses, SelectClauses, SubqueryTest, conjuncts, refers_to,
+    value_of, value_subqueries,
+};
 use crate::NamedTopic;
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, SetExpr, TableFactor};
+use sqlparser::ast::{self, SetExpr};
+use sqlparser::tokenizer::Span;
 
 /// Returns the topics of a query in the order of their first mention.
 pub(crate) fn topics(query: &ast::Query) -> Vec<NamedTopic> {
@@ -21,33 +25,31 @@ struct Finder {
 impl Finder {
     fn query(&mut self, query: &ast::Query) {
         let outer = self.defined.len();
-        for definition in query.with.iter().flat_map(|with| &with.cte_tables) {
-            self.query(&definition.query);
-            self.defined.push(definition.alias.name.value.clone());
+        let QueryClauses { definitions, rows, order, .. } = QueryClauses::of(query);
+        for definition in definitions.and_then(|with| Definition::all_of(with).ok()).unwrap_or_default() {
+            self.query(definition.query);
+            self.defined.push(definition.name.value.clone());
         }
-        let order = match &query.order_by {
-            Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(order), .. }) => order.as_slice(),
-            _ => &[],
-        };
-        self.body(&query.body, order);
+        self.body(rows, order);
         self.defined.truncate(outer);
     }
 
     fn body(&mut self, body: &SetExpr, order: &[ast::OrderByExpr]) {
         match body {
             SetExpr::Query(query) => self.query(query),
-            SetExpr::SetOperation { left, right, .. } => {
+            SetExpr::SetOperation { left, right, op: _, set_quantifier: _ } => {
                 self.body(left, &[]);
                 self.body(right, &[]);
             }
             SetExpr::Select(select) => {
-                for from in &select.from {
+                let select = SelectClauses::of(select);
+                for from in select.sources {
                     self.joins(from);
                 }
-                for test in select.selection.iter().flat_map(conjuncts).filter_map(SubqueryTest::of) {
+                for test in select.row_condition.into_iter().flat_map(conjuncts).filter_map(SubqueryTest::of) {
                     self.query(test.query);
                 }
-                for value in value_subqueries(select, order) {
+                for value in value_subqueries(&select, order) {
                     self.query(value.query);
                 }
             }
@@ -55,19 +57,19 @@ impl Finder {
         }
     }
 
-    fn joins(&mut self, from: &ast::TableWithJoins) {
-        for factor in [&from.relation].into_iter().chain(from.joins.iter().map(|join| &join.relation)) {
-            match factor {
-                TableFactor::Table { name, args: None, .. } if let Some(name) = single_ident(name) => self.name(name),
-                TableFactor::Table { name, .. } if super::is_series(name) => {}
-                TableFactor::Table { args: Some(arguments), .. } => match arguments.args.first() {
-                    Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(name)))) => self.name(name),
-                    Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Subquery(query)))) => self.query(query),
+    fn joins(&mut self, ast::TableWithJoins { relation, joins }: &ast::TableWithJoins) {
+        let joined = joins.iter().map(|ast::Join { relation, global: _, join_operator: _ }| relation);
+        for factor in [relation].into_iter().chain(joined).filter_map(|factor| Factor::of(factor, Span::empty()).ok()) {
+            match factor.kind {
+                FactorKind::Named(name) => self.name(name),
+                FactorKind::Function(_, arguments) => match arguments.first().map(value_of) {
+                    Some(Ok(ast::Expr::Identifier(name))) => self.name(name),
+                    Some(Ok(ast::Expr::Subquery(query))) => self.query(query),
                     _ => {}
                 },
-                TableFactor::Derived { subquery, .. } => self.query(subquery),
-                TableFactor::NestedJoin { table_with_joins, .. } => self.joins(table_with_joins),
-                _ => {}
+                FactorKind::Subquery { query, .. } => self.query(query),
+                FactorKind::Joins(joins) => self.joins(joins),
+                FactorKind::Unnest(_) | FactorKind::Series(_) => {}
             }
         }
     }

@@ -3,7 +3,7 @@
 //! The columns are followed through the plugins of a pipeline. Only its last query that changes values must write what the
 //! topic or the output stores, because a pipeline encodes its results once.
 
-use super::planner::{Planner, parse_columns};
+use super::planner::Planner;
 use super::reads::SourceReads;
 use super::results::{AS_JSON, keeps_values};
 use super::steps::config_with;
@@ -186,7 +186,7 @@ impl Pipeline<'_> {
         let topic = self.file.view_of.as_ref().map_or(topic_of_file(&self.file.name.value), |of| &of.value);
         let mut planner = Planner::new(self.file, query, plugin.on_fault);
         if let Some(own) = &query.columns {
-            columns.declare(parse_columns(own)?);
+            planner.declare_text(own, &mut columns)?;
         } else if !columns.is_changed || !columns.is_typed && columns.source.columns.is_none() {
             planner.declare(topic, &mut columns)?;
         }

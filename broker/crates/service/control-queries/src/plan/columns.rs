@@ -5,7 +5,7 @@ use super::shapes::{AFTER, CommonShape, common_shape, shape_of_rows, shape_with_
 use super::tags::{self, SubjectTags, TooManyTags};
 use millrace_config::kafka_keys::{PartSchemas, RecordFormat, SubjectName, TopicSchemas};
 use millrace_schema::{Format, Kin, Registered, Writer};
-use millrace_sql::{Column, KeyIndex, Plan, Program, Source, TaskInput};
+use millrace_sql::{Column, Declaration, KeyIndex, Plan, Program, Source, TaskInput};
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape, Unit};
 use sql_expr::plan::{Input, RecordPart, StepConfig};
@@ -129,6 +129,30 @@ impl TopicColumns {
             self.unknown = Some(format!("its schema has tags, but is no record; {DECLARE}"));
         }
         Ok(())
+    }
+
+    /// Adds all that is declared. A name without quotes means the known column that differs from it only in letter case,
+    /// so that it has the tags of that.
+    pub fn declare_all(&mut self, Declaration { mut columns, unquoted_names, mut primary_key }: Declaration) {
+        let written: Vec<_> = columns.iter().map(|column| column.field.name.clone()).collect();
+        for Column { field, .. } in columns.iter_mut().filter(|column| unquoted_names.contains(&column.field.name)) {
+            let known = self.source.columns.iter().flatten().map(|column| &column.field.name);
+            let similar: Vec<_> = known.filter(|name| name.eq_ignore_ascii_case(&field.name)).collect();
+            if let [only] = similar[..]
+                && !written.contains(only)
+            {
+                primary_key.iter_mut().filter(|name| **name == field.name).for_each(|name| name.clone_from(only));
+                field.name.clone_from(only);
+            }
+        }
+        // A schema gives each field one spelling, and its tags depend on that.
+        if !self.is_typed {
+            self.source.any_case.extend(unquoted_names);
+        }
+        if !primary_key.is_empty() {
+            self.source.primary_key = primary_key;
+        }
+        self.declare(columns);
     }
 
     /// Adds declared columns. One with the name of a known column replaces it, and keeps its tags.
@@ -304,7 +328,10 @@ fn scans<'a>(plan: &'a Plan, topic: &'a str) -> impl Iterator<Item = (&'a StepCo
 pub(super) fn parts_read(plan: &Plan, topic: &str) -> impl Iterator<Item = RecordPart> + use<> {
     let mut all = Vec::from_iter(applied_row(plan, topic).map(RecordPart::Field));
     for (config, parts) in scans(plan, topic) {
-        all.extend(parts.iter().filter(|part| !config.has_events || !matches!(part, RecordPart::Field(_))).cloned());
+        all.extend(parts.iter().filter_map(|part| match part {
+            RecordPart::Field(field) => (!config.has_events).then(|| RecordPart::Field(with_exact_names(field))),
+            other => Some(other.clone()),
+        }));
     }
     all.into_iter()
 }
@@ -314,12 +341,16 @@ fn applied_row(plan: &Plan, topic: &str) -> Option<Field> {
     let mut fields = Vec::<Field>::new();
     for part in scans(plan, topic).filter(|(config, _)| config.has_events).flat_map(|(_, parts)| parts) {
         if let RecordPart::Field(field) = part
-            && !fields.contains(field)
+            && !fields.contains(&with_exact_names(field))
         {
-            fields.push(field.clone());
+            fields.push(with_exact_names(field));
         }
     }
     (!fields.is_empty()).then(|| Field { name: AFTER.to_owned(), shape: Shape::Row(fields) })
+}
+
+fn with_exact_names(field: &Field) -> Field {
+    Field { name: field.name.clone(), shape: field.shape.with_exact_names() }
 }
 
 fn fields_of(row: &Shape) -> Option<Vec<Field>> {
@@ -338,5 +369,22 @@ fn in_unit_of(schema: &CommonShape, declared: &Field) -> Option<Shape> {
             _ => None,
         },
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_declaration_in_another_letter_case_has_the_tags_of_the_column_that_it_means() {
+        let mut columns = TopicColumns::default();
+        let tags = tags::whole(["pii".to_owned()].into());
+        let field = Field { name: "email".to_owned(), shape: Shape::Plain(Type::Text) };
+        columns.source.columns = Some(vec![Column { field, tags }]);
+        let known = columns.source.columns.clone();
+        columns.declare_all(millrace_sql::parse_declaration("EMAIL TEXT PRIMARY KEY").unwrap());
+        assert_eq!(columns.source.columns, known);
+        assert_eq!(columns.source.primary_key, ["email"]);
     }
 }

@@ -8,7 +8,7 @@ use millrace_files::query::{CalledFunction, Definition, FunctionUse, Query, SqlT
 use millrace_files::topic::PluginUse;
 use millrace_metadata::{FaultPolicy, topic_of_file};
 use millrace_model::{Message, message};
-use millrace_sql::{Catalog, Column, Place, Plan, Program, Request, Settings, Signature, SqlError, Step};
+use millrace_sql::{Catalog, Column, Declaration, Place, Plan, Program, Request, Settings, Signature, SqlError, Step};
 use sql_expr::json::Shape;
 use sql_expr::time::Zone;
 use std::collections::BTreeMap;
@@ -48,8 +48,8 @@ pub fn located(text: &SqlText, SqlError { line, column, message }: SqlError) -> 
 }
 
 /// Parses the columns that a file declares.
-pub fn parse_columns(text: &SqlText) -> Result<Vec<Column>, Problem> {
-    millrace_sql::parse_columns(&text.value).map_err(|error| located(text, error))
+pub fn parse_declaration(text: &SqlText) -> Result<Declaration, Problem> {
+    millrace_sql::parse_declaration(&text.value).map_err(|error| located(text, error))
 }
 
 /// Returns the function that a step runs.
@@ -64,6 +64,7 @@ impl<'a> Planner<'a> {
             zone: query.zone.as_ref().map(|zone| zone.value.clone()),
             skips_faults: matches!(on_fault, FaultPolicy::Drop | FaultPolicy::DeadLetter),
             allows_tags_in_key: query.allows_tags_in_key,
+            is_verbatim: query.is_verbatim,
             ..Settings::default()
         };
         Self {
@@ -79,9 +80,19 @@ impl<'a> Planner<'a> {
     /// Gives the columns of a topic those that `[columns]` declares for it.
     pub fn declare(&mut self, topic: &str, columns: &mut TopicColumns) -> Result<(), Problem> {
         if let Some(text) = self.file.columns.get(topic) {
-            columns.declare(parse_columns(text)?);
+            self.declare_text(text, columns)?;
             self.declarations.insert(topic.to_owned(), text.value.clone());
         }
+        Ok(())
+    }
+
+    /// Gives the columns of a topic those of a declaration.
+    pub fn declare_text(&self, text: &SqlText, columns: &mut TopicColumns) -> Result<(), Problem> {
+        let mut declaration = parse_declaration(text)?;
+        if self.query.is_verbatim {
+            declaration.unquoted_names.clear();
+        }
+        columns.declare_all(declaration);
         Ok(())
     }
 
@@ -113,6 +124,7 @@ impl<'a> Planner<'a> {
         let definition = Definition {
             keys: self.query.keys.clone(),
             columns: self.declarations.clone(),
+            has_dialect: !self.query.is_verbatim,
             steps: plan
                 .tasks
                 .iter()
@@ -169,7 +181,11 @@ impl Planned {
             steps: describe_steps(&self.plan),
             columns: all.into_iter().chain(self.plan.columns.iter().map(column)).collect(),
             keeps_state: None,
-            notes: Vec::new(),
+            notes: Vec::from_iter(
+                self.plan
+                    .flink_syntax
+                    .map(|syntax| format!("the query is in the dialect of Flink, because it has {syntax}")),
+            ),
         }
     }
 }

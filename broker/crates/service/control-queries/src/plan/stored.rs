@@ -117,6 +117,8 @@ impl StoredTypes {
         }
         if !topic.is_typed {
             topic.source.columns = self.result_columns();
+            // `*` copies each field in the letter case that its record has.
+            topic.source.any_case = self.columns.iter().flatten().map(|column| column.field.name.clone()).collect();
         }
         if self.is_derived || !topic.is_typed {
             topic.forget_rows();

@@ -27,6 +27,9 @@ pub struct Definition {
     pub steps: Vec<Option<CalledFunction>>,
     /// The configs that its topic has because of it, and not because the file sets them.
     pub configs: BTreeMap<String, String>,
+    /// Whether its names match in any letter case and its syntax selects its dialect.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_dialect: bool,
     /// The columns that it reads and writes. Only the code that plans queries reads this.
     pub types: Value,
     /// Whether it defines a topic, and was planned without a grace period.
