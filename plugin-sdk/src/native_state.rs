@@ -78,6 +78,10 @@ impl Store {
 
     /// Frees the held entries with the earliest times while there are more entries than the limit.
     fn raise_floor(&mut self) {
+        // Work that is left for a call without records can need any entry.
+        if self.wake_at.is_some_and(|due| due <= self.time) {
+            return;
+        }
         while self.limit.is_some_and(|limit| self.entries.len() > limit)
             && let Some(earliest) = self.entries.values().filter_map(|(_, lifetime)| lifetime.held_time()).min()
             && earliest < self.time.saturating_sub(FLOOR_MARGIN)

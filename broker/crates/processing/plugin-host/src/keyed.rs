@@ -130,7 +130,7 @@ impl KeyedStore {
     pub fn accept(&self) {
         let mut entries = self.lock();
         // If much expires at once, removing all of it would take longer than a transaction may.
-        let most = 2 * entries.undo_bytes + SCAN;
+        let most = 2 * (entries.undo_bytes + entries.overflow().min(PAGE)) + SCAN;
         entries.remove_and_accept(most);
     }
 

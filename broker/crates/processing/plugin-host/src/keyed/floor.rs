@@ -6,6 +6,7 @@
 //! Invariants:
 //! - A held entry is visible exactly if its time is not below the floor. Those below it are removed little by little.
 //! - The floor rises only when a record begins and when a call is accepted, and stays [`MARGIN`] behind the stream time.
+//! - It does not rise while a call without records is due, because that can need any entry which its record has seen.
 //! - It is undone and stored together with the entries.
 
 use super::{Entries, KeyedStore};
@@ -127,11 +128,8 @@ impl Entries {
         let Some((time, key)) = self.earliest_freeable() else { return false };
         // Work that the guest has left for a call without records belongs to records that can no longer be late.
         let owes_work = self.event_time.wake_at.is_some_and(|wake_at| wake_at <= self.time);
-        let may_rise = if owes_work {
-            self.bytes > self.limit
-        } else {
-            self.bytes > self.almost_full() || self.floor.outlived_before.is_some_and(|before| time < before)
-        };
+        let is_outlived = self.floor.outlived_before.is_some_and(|before| time < before);
+        let may_rise = !owes_work && (self.bytes > self.almost_full() || is_outlived);
         if !may_rise && !self.floor.has_passed(time) {
             return false;
         }
@@ -151,8 +149,16 @@ impl Entries {
     }
 
     /// Returns true if a record may exceed the limit, because the floor can rise after it.
+    ///
+    /// A record that may not ends its run, and the calls that are due come first. These must be able to finish.
     pub(super) fn may_overflow(&mut self) -> bool {
-        self.bytes <= self.limit.saturating_mul(2) && self.earliest_freeable().is_some()
+        let has_room = self.event_time.is_waking || self.bytes <= self.limit.saturating_mul(2);
+        has_room && self.earliest_freeable().is_some()
+    }
+
+    /// Returns the bytes by which the state has exceeded its limit while its floor could not rise.
+    pub(super) const fn overflow(&self) -> u64 {
+        if self.floor.is_unused() { 0 } else { self.bytes.saturating_sub(self.limit) }
     }
 
     /// Returns the time and the key of the earliest held entry, if that is far enough behind the stream time.
@@ -251,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_waits_for_a_call_that_is_due_until_the_state_is_full() {
+    fn the_floor_waits_for_a_call_that_is_due_even_if_the_state_is_full() {
         let store = tiny();
         store.lock().wake_at(0);
         for key in 0..=8 {
             hold_at(&store, key, i64::from(key) * HOUR).unwrap();
             store.accept();
-            assert_eq!(store.floor().time, (key == 8).then_some(1), "after the key {key}");
+            assert_eq!(store.floor().time, None, "after the key {key}");
         }
         assert!(store.lacks_room());
         store.take_due(0).unwrap();
