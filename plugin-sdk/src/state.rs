@@ -95,7 +95,8 @@ impl State {
     }
 
     /// Asks for a call of the function that `wake` names in [`aggregate`](macro@crate::aggregate), when the stream time has reached `time`.
-    /// Only the earliest request is kept, so that function must make the next one.
+    /// Only the earliest request is kept, so that function must make the next one. If the plugin takes
+    /// [any order](crate::inputs::declare_any_order), a call for `i64::MIN` can wait during a backlog, for as long as the last such calls took.
     pub fn wake_at(&mut self, time: i64) {
         // The latest request tells the broker how far an `idle-timeout` has to advance the time.
         let (earliest, latest) = self.wakes_at;
@@ -157,7 +158,8 @@ impl State {
     /// Returns the floor. Every entry that was [held](Self::hold) with this time or a later one is there, and none with an earlier time is.
     /// A record that needs an earlier one is [late](Self::report_late).
     ///
-    /// The floor is `i64::MIN` at first, never falls, and stays 15 minutes behind the stream time. It does not move within a record.
+    /// The floor is `i64::MIN` at first, never falls, and stays 15 minutes behind the stream time. It does not move within a record,
+    /// nor while a [call without records](Self::wake_at) is due.
     pub fn floor(&self) -> i64 {
         let floor = self.floor.get().unwrap_or_else(event_time::floor);
         self.floor.set(Some(floor));

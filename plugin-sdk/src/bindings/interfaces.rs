@@ -336,6 +336,8 @@ pub mod millrace {
             #[allow(unused_unsafe, clippy::all)]
             /// Asks for a call without records when the stream time has reached `time`. The broker keeps only the earliest request, so the plugin
             /// makes the next one in that call. There is also such a call after the state was restored.
+            ///
+            /// If the plugin takes any order, a call for the smallest `s64` can wait during a backlog, for as long as the last such calls took.
             #[allow(async_fn_in_trait)]
             pub fn wake_at(time: i64) -> () {
                 unsafe {
@@ -533,7 +535,7 @@ pub mod millrace {
             #[allow(unused_unsafe, clippy::all)]
             /// Returns the floor. Every entry that was held with this time or a later one is there, and none with an earlier time is. A record that
             /// needs an earlier one is late. The floor is the smallest `s64` at first, never falls, and stays 15 minutes behind the stream time. It only
-            /// moves in `state.begin-record` and between calls.
+            /// moves in `state.begin-record` and between calls, and not while a call without records is due.
             #[allow(async_fn_in_trait)]
             pub fn floor() -> i64 {
                 unsafe {

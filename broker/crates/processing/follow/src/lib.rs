@@ -99,6 +99,7 @@ mod merge;
 mod moved_keys;
 mod outage;
 mod portion;
+mod postponement;
 mod progress;
 mod query;
 mod readers;

@@ -16,6 +16,7 @@ use crate::chain::Step;
 use crate::lineage::{CurrentLineage, Lineage};
 use crate::merge::Merge;
 use crate::outage::Reconnection;
+use crate::postponement::Postponement;
 use crate::progress::{Progress, has_timed_record, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
@@ -74,6 +75,7 @@ pub(crate) struct Timekeeper {
     pub ordering: ResultOrdering,
     /// Whether its state is nearly full although it has a floor.
     pub lacks_room: bool,
+    pub postponement: Postponement,
     /// The progress, including the open transaction.
     progress: Progress,
     /// The size plus the grace period of the windows in the config of an aggregate.
@@ -120,6 +122,7 @@ impl Timekeeper {
             releases: Releases::default(),
             ordering: ResultOrdering::default(),
             lacks_room: false,
+            postponement: Postponement::default(),
             progress: Progress::default(),
             window_lifetime: None,
             stamps_windows: false,

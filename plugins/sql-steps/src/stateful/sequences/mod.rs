@@ -2,8 +2,8 @@
 //!
 //! One row can change the results of any number of others. So each stored row has the result that was last written for it,
 //! and a record only notes which rows of its key may be [`Stale`]. A *sweep* visits those in their order, and writes what
-//! differs. A short one runs with its record. Any other continues in calls without records, and then serves all records of
-//! a batch at once, so that a shuffled import does not correct all rows for each of them.
+//! differs. A short one runs with its record. Any other continues in calls without records, and then serves all records
+//! since the last one, so that a shuffled import does not correct all rows for each of them.
 //!
 //! | key | value |
 //! |---|---|
@@ -24,6 +24,9 @@ use crate::rows::{self, FOREIGN, RowChange};
 use sql_expr::Value;
 
 const STALE: u8 = b'q';
+
+/// The time of a call without records that is due at once, but that the broker can let wait during a backlog.
+const AFTER_BACKLOG: i64 = i64::MIN;
 
 /// So many bytes of a stored row are as much work for a call as a further row.
 const BYTES_PER_ROW: usize = 4 << 10;
@@ -71,7 +74,7 @@ fn correct(sweeper: &dyn Sweeper, key: &[u8], stale: Vec<Stale>, budget: usize, 
     };
     if let Some(remaining) = remaining {
         context.state.put(name, remaining.bytes());
-        context.state.wake_at(0);
+        context.state.wake_at(AFTER_BACKLOG);
     }
     Ok(())
 }
@@ -80,7 +83,7 @@ fn correct(sweeper: &dyn Sweeper, key: &[u8], stale: Vec<Stale>, budget: usize, 
 fn resume(sweeper: &dyn Sweeper, context: &mut Context) -> Outcome {
     while let Some((name, stale)) = context.state.first(&[STALE], &[STALE + 1]) {
         if context.rows >= ROWS_PER_CALL {
-            context.state.wake_at(0);
+            context.state.wake_at(AFTER_BACKLOG);
             break;
         }
         context.rows += 1;

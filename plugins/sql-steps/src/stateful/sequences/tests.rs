@@ -96,7 +96,7 @@ impl Run {
     fn wake(&mut self, mut calls: usize) {
         let _ = testing::advance_time(self.time, |state| {
             if calls == 0 {
-                state.wake_at(0);
+                state.wake_at(super::AFTER_BACKLOG);
                 return Err("the next record comes first");
             }
             calls -= 1;

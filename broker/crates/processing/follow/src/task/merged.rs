@@ -104,6 +104,7 @@ impl Task {
                 work.timekeeper.merge_mut()?.defer((&taken, is_in_turn), handled, cursor)?;
             }
             let offset = work.timekeeper.merge_mut()?.offset();
+            work.timekeeper.postponement.has_backlog = !is_idle || end < partition.last_stable_offset();
             self.close_windows(offset, work).await?;
             let time = if changelog.is_some_and(|it| it.state.bytes() <= SMALL_STATE) { STRETCH * time } else { time };
             // The records before one at which the chain has stopped are committed without it.

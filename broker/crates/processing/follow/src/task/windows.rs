@@ -21,9 +21,22 @@ impl Task {
         work.stores.get(self.chain.main_at).cloned().unwrap_or_default()
     }
 
-    /// Returns true if the aggregate has asked for a call without records at a stream time that it has reached.
+    /// Returns true if the aggregate has asked for a call without records at a stream time that it has reached, and
+    /// that must come before further records.
     pub(super) fn owes_calls(&self, work: &Work<'_>) -> bool {
-        self.stores_of_main(work).state.is_some_and(|state| state.is_due(0))
+        self.stores_of_main(work).state.is_some_and(|state| state.is_due(0)) && !self.postpones_calls(work)
+    }
+
+    /// Returns true if the aggregate has asked for a call without records that can wait for a backlog.
+    fn owes_patient_calls(&self, work: &Work<'_>) -> bool {
+        let next_wake = self.stores_of_main(work).state.and_then(|state| state.next_wake());
+        next_wake == Some(i64::MIN) && work.timekeeper.ordering.is_any_order
+    }
+
+    /// Returns true if such a call waits. The floor cannot rise meanwhile, so it does not if the state needs room.
+    fn postpones_calls(&self, work: &Work<'_>) -> bool {
+        let timekeeper = &work.timekeeper;
+        timekeeper.postponement.applies(Instant::now()) && !timekeeper.lacks_room && self.owes_patient_calls(work)
     }
 
     /// Reads the next records for the chain, and sets the stream time for them.
@@ -51,8 +64,18 @@ impl Task {
     /// Lets an aggregate close the windows that end before the record at an offset, and passes their results on. Returns
     /// false if there was nothing to do. Otherwise the caller must write the changes of the state.
     pub(super) async fn close_windows(&self, offset: Offset, work: &mut Work<'_>) -> Result<bool, FollowError> {
+        if self.postpones_calls(work) {
+            return Ok(false);
+        }
+        if self.owes_patient_calls(work) {
+            work.timekeeper.postponement.begin_round(Instant::now());
+        }
         let until = work.timekeeper.wake_until(offset);
-        self.wake(offset, until, work).await
+        let has_called = self.wake(offset, until, work).await?;
+        if !self.owes_patient_calls(work) {
+            work.timekeeper.postponement.end_round(Instant::now());
+        }
+        Ok(has_called)
     }
 
     /// Does the same for the calls that are [due](KeyedStore::is_due) up to a time.
