@@ -84,6 +84,12 @@ fn queries_have_the_results_that_their_authors_meant() {
     let read = || values(&site.get("/v1/topics/urls/records")["records"]);
     assert_eq!(patience::until(read, |rows| !rows.is_empty()), [r#"{"url":"/a"}"#]);
 
+    // A mask of `url` misses `URL`, so the query after it must not find that.
+    site.apply(&["[topic]\nname = 'masked'\nkind = 'view'\nof = 'visits'\n\
+        [[plugin]]\nuse = 'mask-fields'\nstage = 'fetch'\nconfig = { fields = ['url', 'page.title'] }\n\
+        [[plugin]]\nstage = 'fetch'\nquery = 'SELECT url, page.title, MS WHERE ms = 1'"]);
+    assert_eq!(outcome(&shell, "", "SELECT * FROM masked"), r#"{"url":null,"title":null,"MS":1}"#);
+
     let file = format!("[topic]\nname = 'weeks'\nquery = \"SELECT url FROM {WEEKS}\"");
     let notes = site.post("/v1/plan", &files(&[&file]))["queries"][0]["notes"].to_string();
     assert!(notes.contains("the dialect of Flink"), "{notes}");

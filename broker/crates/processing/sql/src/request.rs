@@ -78,6 +78,9 @@ pub struct Settings {
     /// Whether the name of a field must have its exact letter case, `7` differs from `"7"`, and no syntax selects the results
     /// of Flink. A query that runs by these rules keeps them, so that its results do not change.
     pub is_verbatim: bool,
+    /// The names of fields that a mask or another plugin may hide. It compares them exactly, so no query may find them in
+    /// another letter case.
+    pub guarded_names: BTreeSet<String>,
     /// The time of `now()` in an ad hoc query, in milliseconds since 1970.
     pub now: Option<i64>,
 }

@@ -59,7 +59,8 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         mini_batches: has("batches").then_some(true),
         allows_tags_in_key: has("allows"),
         has_typed_results: has("typed"),
-        is_verbatim: has("verbatim"),
+        is_verbatim: false,
+        guarded_names: Default::default(),
         now: has("stored").then_some(0),
     };
     // As with real callers, the catalog has only the topics that the query is known to name.

@@ -213,6 +213,8 @@ impl QueryPlanner<'_> {
         let name = &file.name.value;
         let mut own = file.clone();
         millrace_control_queries::plan::mark_verbatim(&mut own, &self.schemas.image);
+        let sources: Vec<_> = named.iter().map(|topic| topic.name.as_str()).chain([input_of(file)]).collect();
+        millrace_control_queries::plan::guard_names(&mut own, &sources, &self.files, &self.schemas.image);
         if let Some(query) = &file.query {
             let around = self.surroundings(file, &query.query.text, named).await?;
             let planned;

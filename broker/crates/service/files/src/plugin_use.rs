@@ -11,6 +11,7 @@ use millrace_config::topic_name::check_topic_name;
 use millrace_config::{FileLocation, units};
 use millrace_metadata::{Declared, FaultPolicy, Grants, HostGrants, LookupTable, Property, Stage};
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The default memory limit of a plugin, in bytes.
@@ -201,6 +202,8 @@ pub struct Query {
     pub text: SqlText,
     /// Whether it is planned with exact names and only the functions of PostgreSQL. No key of a file sets this.
     pub is_verbatim: bool,
+    /// The names of fields that other plugins may hide, and that it finds only in their exact letter case.
+    pub guarded_names: BTreeSet<String>,
     /// The columns that an attached query gets, if its own table declares them.
     pub columns: Option<SqlText>,
     /// The time zone of expressions and windows that name none.

@@ -219,7 +219,7 @@ impl Resolver<'_, '_> {
         self.planner.count_size(0, value.expr.size(), span)?;
         let inputs = self.frame.inputs(&value.expr);
         // This is true for `price * 2 AS price`.
-        let is_from_field = inputs.iter().any(|id| self.planner.columns[*id].name == *name);
+        let is_from_field = inputs.iter().any(|id| self.planner.columns[*id].name.eq_ignore_ascii_case(name));
         if self.sees_aliases {
             let is_scalar = inputs.iter().all(|id| !self.frame.deferred.contains_key(id));
             if is_from_field && is_scalar && matches!(without_implicit_cast(&value.expr), Expr::Call(..)) {
@@ -316,6 +316,10 @@ impl Scope for Resolver<'_, '_> {
 
     fn dialect(&self) -> Dialect {
         self.planner.dialect
+    }
+
+    fn is_exact(&self, name: &str) -> bool {
+        self.planner.is_exact(name)
     }
 
     fn doubt(&mut self, difference: &str) {

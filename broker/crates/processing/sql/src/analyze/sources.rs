@@ -5,17 +5,16 @@ use super::spelling::as_read;
 use super::{Entry, Names, Purpose, Relation, Role};
 use crate::bind::Tags;
 use crate::columns::{Id, derived_tags, field_tags};
-use crate::dialect::Dialect;
 use crate::error::suggestion;
 use crate::exprs::used_columns;
 use crate::syntax::{APPLY_CHANGES, Definition, EVENTS_QUOTE, refers_to};
 use crate::tree::{Core, Node, Scan};
 use crate::{Column, Place, Planner, Source, SqlError};
+use millrace_model::IntoOrdered as _;
 use sql_expr::Type;
 use sql_expr::json::{Field, Shape};
 use sql_expr::plan::{Encoding, RecordPart};
 use sqlparser::ast::{self, Ident};
-use std::collections::BTreeSet;
 
 /// Maximum number of uses of topics, with each use of a `WITH` name written out.
 const MAX_SCANS: usize = 48;
@@ -130,13 +129,12 @@ impl<'a> Planner<'a> {
             Some(key) => (key.field.shape.sql_type(), Encoding::Json(key.field.shape.clone()), key.tags.clone()),
             None => (Type::Text, Encoding::Text, Tags::new()),
         };
-        let no_names = BTreeSet::new();
-        let any_case = if self.dialect == Dialect::Verbatim { &no_names } else { &source.any_case };
+        let any_case = source.any_case.iter().filter(|name| !self.is_exact(name)).cloned().into_set();
         let mut part = |name: &str, ty, part, tags| self.part(number, name, ty, part, tags);
         let declared: Option<Vec<_>> = source.columns.as_ref().map(|columns| {
             let siblings: Vec<_> = columns.iter().map(|column| &column.field).collect();
             let add = |Column { field, tags }: &Column| {
-                let read = if any_case.is_empty() { field.clone() } else { as_read(field, &siblings, any_case) };
+                let read = if any_case.is_empty() { field.clone() } else { as_read(field, &siblings, &any_case) };
                 part(&field.name, field.shape.sql_type(), RecordPart::Field(read), tags.clone())
             };
             columns.iter().map(add).collect()

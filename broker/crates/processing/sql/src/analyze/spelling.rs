@@ -13,11 +13,17 @@ use sqlparser::ast::Ident;
 use std::collections::BTreeSet;
 
 impl Planner<'_> {
+    /// Returns true if a name without quotes must not find a field in another letter case.
+    pub(super) fn is_exact(&self, name: &str) -> bool {
+        let mut guarded = self.request.settings.guarded_names.iter();
+        self.dialect == Dialect::Verbatim || guarded.any(|guarded| guarded.eq_ignore_ascii_case(name))
+    }
+
     /// Returns true if `name` finds an undeclared field of `object` in any letter case. It must not find one that
     /// `EXCEPT` has removed.
     pub(super) fn may_have_any_case(&self, object: &Entry, name: &Ident) -> Result<bool, SqlError> {
         let Role::Undeclared(except) = &object.role else { return Ok(false) };
-        if name.quote_style.is_some() || self.dialect == Dialect::Verbatim {
+        if name.quote_style.is_some() || self.is_exact(&name.value) {
             return Ok(false);
         }
         match except.iter().find(|removed| removed.eq_ignore_ascii_case(&name.value)) {

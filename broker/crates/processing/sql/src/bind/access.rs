@@ -4,7 +4,6 @@ use super::walk::BindError;
 use super::{Binder, Builder, Typed, result_tags};
 use crate::SqlError;
 use crate::columns::{field_tags, merged_tags};
-use crate::dialect::Dialect;
 use crate::error::{Locate, suggestion};
 use crate::syntax::ALL_FIELDS_QUOTE;
 use sql_expr::{Operation, Type};
@@ -45,7 +44,8 @@ impl Binder<'_> {
     }
 
     fn field(&self, value: Typed, name: &Ident) -> Result<Typed, BindError> {
-        Ok(self.builder().field(value, name).at(name.span)?)
+        let has_any_case = name.quote_style.is_none() && !self.scope.is_exact(&name.value);
+        Ok(self.builder().field(value, name, has_any_case).at(name.span)?)
     }
 
     /// Binds `a -> name`, where `name` is a column. In ksqlDB it is a field, and an undeclared column would be null
@@ -69,11 +69,10 @@ fn field_name(step: &AccessExpr) -> Option<&Ident> {
 }
 
 impl Builder<'_> {
-    fn field(self, value: Typed, name: &Ident) -> Result<Typed, String> {
+    fn field(self, value: Typed, name: &Ident, has_any_case: bool) -> Result<Typed, String> {
         if name.quote_style == Some(ALL_FIELDS_QUOTE) {
             return Err("`.*` is supported only as a result of SELECT, without AS".to_owned());
         }
-        let has_any_case = name.quote_style.is_none() && self.dialect != Dialect::Verbatim;
         let fields = match &value.ty {
             Type::Row(fields) => fields,
             Type::Any if has_any_case => {

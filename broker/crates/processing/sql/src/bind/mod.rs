@@ -103,6 +103,11 @@ pub(crate) trait Scope {
         Dialect::PostgreSql
     }
 
+    /// Returns true if a name without quotes must not find a field of JSON in another letter case.
+    fn is_exact(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Notes that a query in a [`Dialect::Doubtful`] gets PostgreSQL's result for this `difference`.
     fn doubt(&mut self, _difference: &str) {}
 

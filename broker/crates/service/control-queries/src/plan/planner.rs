@@ -65,6 +65,7 @@ impl<'a> Planner<'a> {
             skips_faults: matches!(on_fault, FaultPolicy::Drop | FaultPolicy::DeadLetter),
             allows_tags_in_key: query.allows_tags_in_key,
             is_verbatim: query.is_verbatim,
+            guarded_names: query.guarded_names.clone(),
             ..Settings::default()
         };
         Self {

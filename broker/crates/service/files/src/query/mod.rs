@@ -99,7 +99,15 @@ impl Query {
         let (zone, mut keys) = (section.text("zone"), section.as_json());
         let allows_tags_in_key = section.is_on("allow-in-key");
         keys.retain(|key, _| is_own(key));
-        Some(Self { text: text?, is_verbatim: false, columns: None, zone, allows_tags_in_key, keys })
+        Some(Self {
+            text: text?,
+            is_verbatim: false,
+            guarded_names: Default::default(),
+            columns: None,
+            zone,
+            allows_tags_in_key,
+            keys,
+        })
     }
 }
 
