@@ -138,8 +138,6 @@ pub struct StepState {
     pub bound: StateBound,
     /// Whether the step waits for the stream time, so that `late` and `idle-timeout` apply to it.
     pub uses_time: bool,
-    /// Whether it waits only to bring rows into order. Nothing closes when it gives that up.
-    pub holds_rows: bool,
 }
 
 impl StepState {

@@ -161,7 +161,7 @@ impl Lowering<'_> {
             stateful: Stateful::Pass,
             grace: 0,
             summary: vec!["reads rows that are computed once for several uses".to_owned()],
-            state: StepState { content: String::new(), bound: StateBound::Empty, uses_time: false, holds_rows: false },
+            state: StepState { content: String::new(), bound: StateBound::Empty, uses_time: false },
             rows: Some(rows),
         };
         Ok((input, Head::Stateful(Box::new(head), needed.to_vec())))

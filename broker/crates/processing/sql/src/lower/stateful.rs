@@ -209,8 +209,7 @@ impl Lowering<'_> {
             (_, None) => StateBound::Size,
         };
         let uses_time = keyed.clock.is_some() && !self.request.corrects();
-        let holds_rows = matches!(keyed.kind, KeyedKind::Over { .. });
-        (kind, phrase, StepState { content: content.to_owned(), bound, uses_time, holds_rows })
+        (kind, phrase, StepState { content: content.to_owned(), bound, uses_time })
     }
 
     /// Begins the task of a join, and ends the tasks of both sides. Returns the same as [`Self::keyed`].
@@ -318,8 +317,7 @@ impl Lowering<'_> {
             }
         };
         let uses_time = !matches!(join.method, Method::Regular) && !self.request.corrects();
-        let holds_rows = matches!(join.method, Method::Temporal { .. });
-        (format!("{verb} by {key_names}"), StepState { content: content.to_owned(), bound, uses_time, holds_rows })
+        (format!("{verb} by {key_names}"), StepState { content: content.to_owned(), bound, uses_time })
     }
 }
 

@@ -50,5 +50,5 @@ impl Lowering<'_> {
 /// Returns the state of a step that reads a topic as a table.
 pub(super) fn latest_rows(topic: &str) -> StepState {
     let content = format!("the latest row of each key of {topic}");
-    StepState { content, bound: StateBound::Size, uses_time: false, holds_rows: false }
+    StepState { content, bound: StateBound::Size, uses_time: false }
 }
