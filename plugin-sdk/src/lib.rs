@@ -128,6 +128,7 @@ mod state;
 pub mod testing;
 pub mod timer;
 pub mod window;
+mod withheld;
 
 pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
@@ -141,6 +142,7 @@ pub use route::{IntoRoute, Output, Routes};
 pub use serde;
 pub use serde_json;
 pub use state::{State, look_up, look_up_at};
+pub use withheld::withhold;
 
 /// The config of a plugin whose function takes none. A topic file that sets a config for it is refused.
 #[derive(Debug, serde::Deserialize)]

@@ -99,6 +99,13 @@ pub fn state() -> State {
 #[cfg(not(target_arch = "wasm32"))]
 pub fn clear_state() {
     crate::native_state::clear();
+    crate::withheld::native::SUMS.take();
+}
+
+/// Returns the numbers of the rows that plugins on this thread [withhold](crate::withhold), by their reasons.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn withheld_rows() -> Vec<(String, i64)> {
+    crate::withheld::native::SUMS.with_borrow(|sums| sums.clone().into_iter().collect())
 }
 
 /// Limits the state of this thread to a number of entries, until [`clear_state`]. Before each record, the [floor](State::floor) then rises

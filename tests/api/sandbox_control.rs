@@ -10,7 +10,7 @@ use millrace_tests::record::Record;
 use millrace_tests::wire;
 use serde_json::{Value, json};
 
-use crate::admin::{done, get, refused};
+use crate::admin::{done, get, refused, run};
 use crate::sandbox::Sandbox;
 
 const HOUR: i64 = 3_600_000;
@@ -98,6 +98,37 @@ fn the_clock_moves_retention_delayed_records_and_locks_also_after_a_restart() {
     assert!(!events().contains("old"));
     let again = worker.take(1).remove(0);
     assert_eq!((again.value.as_str(), again.count), ("later", 2));
+}
+
+#[test]
+fn the_clock_admits_and_retracts_the_rows_of_queries_also_after_a_downtime() {
+    let queries = [
+        ("recent", "SELECT n FROM events WHERE at BETWEEN now() - INTERVAL '10' HOUR AND now()"),
+        ("total", "SELECT sum(n) AS n FROM events WHERE at + INTERVAL '10' HOUR > current_timestamp"),
+        ("days", "SELECT at::date AS day, sum(n) AS n FROM events WHERE at::date > current_date - 3 GROUP BY 1"),
+    ];
+    let columns = "[columns]\nevents = 'n INT, at TIMESTAMPTZ'";
+    let files = queries.map(|(name, sql)| format!("[topic]\nname = '{name}'\nquery = \"{sql}\"\n{columns}"));
+    let source = "[topic]\nname = 'events'\npartitions = 1";
+    let sandbox = Sandbox::with_topics(&[source, &files[0], &files[1], &files[2]], &[]);
+    let event =
+        |(n, hours): (i64, i64)| record(&json!({"n": n, "at": record("").timestamp + hours * HOUR}).to_string());
+    Librdkafka::new(sandbox.bootstrap()).produce("events", "none", &[(1, -20), (2, -8), (4, -1), (8, 3)].map(event));
+    let expect_sums = |sums: [Value; 3]| {
+        for ((topic, _), sum) in queries.iter().zip(sums) {
+            // The words of a command are divided at spaces.
+            let command = format!("sql SELECT\tsum(n)::int\tAS\tn\tFROM\t{topic} --json");
+            until(|| run(sandbox.http(), &command).1, |rows| rows.trim() == json!({"n": sum}).to_string());
+        }
+    };
+    expect_sums([json!(6), json!(14), json!(15)]);
+    sandbox.post("/clock", json!({"advance_ms": 4 * HOUR}));
+    expect_sums([json!(12), json!(12), json!(15)]);
+
+    sandbox.post("/nodes/1/kill", json!({}));
+    sandbox.post("/clock", json!({"advance_ms": 100 * HOUR}));
+    sandbox.post("/nodes/1/start", json!({}));
+    expect_sums([Value::Null, Value::Null, Value::Null]);
 }
 
 #[test]

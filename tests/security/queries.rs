@@ -50,6 +50,22 @@ fn a_query_needs_its_sources_while_it_runs_and_so_does_everything_that_shows_the
 }
 
 #[test]
+fn the_reasons_of_withheld_rows_need_the_sources_of_their_query() {
+    let site = Site::start();
+    let share = "[topic]\nname = 'share'\nquery = 'SELECT 1 / count(*) AS n FROM salaries'";
+    site.apply("admin", &["[topic]\nname = 'salaries'", share]);
+    site.await_problem("rows-withheld", "division by zero");
+    for (rights, sees_reason) in
+        [(&["all topic share"][..], false), (&["all topic share", "read topic salaries"], true)]
+    {
+        site.grant("bob", rights);
+        let problems = site.get("bob", "/v1/problems").to_string();
+        assert!(problems.contains("rows-withheld"), "{problems}");
+        assert_eq!(problems.contains("division by zero"), sees_reason, "{problems}");
+    }
+}
+
+#[test]
 fn late_rows_need_every_topic_that_their_query_has_ever_read() {
     const LATE: &str = "GET /v1/topics/__late.daily.query/records";
     let site = Site::start();

@@ -77,6 +77,8 @@ pub enum Operation {
     /// The `ANY` by which an `ANY` is tested for equality with another one. A string that is the shortest spelling of a number
     /// or a boolean becomes that, so `"7"` equals 7, and `"007"` equals only itself.
     MatchValue,
+    /// The broker's clock, without operands. Only the planner has it, and replaces it by a column.
+    Now,
 }
 
 /// How a key of `ORDER BY` sorts.

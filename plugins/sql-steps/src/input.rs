@@ -1,12 +1,12 @@
 //! Turns records into rows.
 
 use crate::events::EventColumns;
-use crate::operators::Operators;
+use crate::operators::{OnFault, Operators};
 use crate::placeholders::Placeholders;
 use crate::rows::{self, Row, RowChange};
 use crate::undeclared::UndeclaredNames;
 use crate::versions::{Lack, Lacking};
-use crate::{Outcome, results};
+use crate::{Outcome, results, withheld};
 use json_scan::unavailable::is_meant;
 use millrace::{Caller, Reads, Record};
 use sql_expr::json::{self, Field, Reader, Shape};
@@ -92,12 +92,16 @@ impl Delta {
             self.timestamp = timestamp;
             Ok(())
         });
-        // The insertion of this row has failed in the same way, so there is nothing to retract.
-        if outcome.is_err() && !is_insertion {
-            self.changes.truncate(before);
-            return Ok(());
+        let Err(reason) = outcome else { return Ok(()) };
+        self.changes.truncate(before);
+        match operators.on_fault {
+            OnFault::Reject if is_insertion => return Err(reason),
+            // The insertion of this row has failed in the same way, so there is nothing to retract.
+            OnFault::Reject => {}
+            OnFault::Withhold => withheld::note(&reason, if is_insertion { 1 } else { -1 }),
+            OnFault::Mark => self.changes.push(RowChange { row: withheld::marker(&reason), is_insertion }),
         }
-        outcome
+        Ok(())
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A retraction takes the same way as the insertion of its row, so it never arrives first.
+//! - A row that can be corrected rejects no record. If it fails, it is withheld, and so is its retraction.
 //! - The results depend on the records and their order, but not on how they are divided into batches. With
 //!   mini-batches, that holds only for the final rows.
 //! - An instance keeps nothing between two records but memory to use again, and a hint for mini-batches.
@@ -25,6 +26,7 @@ mod tests;
 mod tombstones;
 mod undeclared;
 mod versions;
+mod withheld;
 
 pub use output::Written;
 pub use stateful::StatefulStep;

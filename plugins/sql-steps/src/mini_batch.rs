@@ -104,7 +104,7 @@ fn append(record: &mut Written, key: &[u8], row: &[Value]) -> bool {
 }
 
 /// Returns true unless an aggregate function could refuse the value.
-fn is_harmless(value: &Value) -> bool {
+pub fn is_harmless(value: &Value) -> bool {
     match value {
         Value::Numeric(number) => number.scale().max(number.exponent()) < 100,
         Value::Double(number) => number.is_finite(),

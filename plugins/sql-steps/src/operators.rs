@@ -2,7 +2,7 @@
 
 use crate::Outcome;
 use crate::rows::{self, FORMAT, Row};
-use sql_expr::plan::{JoinKind, Operator, Windows};
+use sql_expr::plan::{Input, JoinKind, Operator, StepConfig, Windows};
 use sql_expr::{Expr, Program, Value};
 use std::cell::Cell;
 
@@ -14,6 +14,18 @@ pub struct Operators {
     list: Vec<Compiled>,
     /// Whether one of them uses a row again after the receiver has had it.
     repeats_rows: bool,
+    pub on_fault: OnFault,
+}
+
+/// What becomes of a row for which an operator fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OnFault {
+    /// Its record is rejected.
+    Reject,
+    /// It is [withheld](crate::withheld).
+    Withhold,
+    /// It is the row of a table, which keeps a [marker](crate::withheld::marker) in its place.
+    Mark,
 }
 
 enum Compiled {
@@ -78,7 +90,26 @@ impl Operators {
         };
         let last = operators.iter().rfind(|it| !matches!(it, Operator::Filter(_) | Operator::SetTime(_)));
         let repeats_rows = !matches!(last, None | Some(Operator::Project(_)));
-        Ok(Self { list: operators.iter().map(compile).collect::<Outcome<_>>()?, repeats_rows })
+        Ok(Self {
+            list: operators.iter().map(compile).collect::<Outcome<_>>()?,
+            repeats_rows,
+            on_fault: OnFault::Reject,
+        })
+    }
+
+    /// Returns the operators for the input of a step.
+    pub fn before(config: &StepConfig) -> Outcome<Self> {
+        let on_fault = match config.input {
+            _ if !config.withholds => OnFault::Reject,
+            Input::Record(_) => OnFault::Mark,
+            Input::Rows | Input::Returned(_) => OnFault::Withhold,
+        };
+        Ok(Self { on_fault, ..Self::new(&config.before)? })
+    }
+
+    /// Returns true if their rows can be corrected, so that a fault rejects no record.
+    pub fn withholds(&self) -> bool {
+        self.on_fault != OnFault::Reject
     }
 
     pub const fn is_empty(&self) -> bool {

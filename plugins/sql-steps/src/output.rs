@@ -97,6 +97,14 @@ impl Writer {
         }
     }
 
+    /// Lets it withhold the results that it cannot write, if its rows can be corrected.
+    pub fn withholding(mut self, withholds: bool) -> Self {
+        if let Self::Results(results) = &mut self {
+            results.withholds |= withholds;
+        }
+        self
+    }
+
     /// Returns the record that inserts one row.
     pub fn insertion(&self, row: &[Value], timestamp: Option<i64>, headers: Inherited) -> Outcome<Written> {
         let written = match self {
@@ -117,6 +125,9 @@ impl Writer {
     pub fn write(&self, delta: Delta, headers: Inherited, out: &mut Vec<Written>) -> Outcome {
         let (Delta { mut changes, timestamp, .. }, start) = (delta, out.len());
         rows::consolidate(&mut changes);
+        if let Self::Results(results) = self {
+            results.withhold_faulty(&mut changes);
+        }
         let has_retractions = changes.first().is_some_and(|first| !first.is_insertion);
         match self {
             Self::Results(results) if has_retractions => results.update(&changes, headers, out)?,

@@ -1,8 +1,8 @@
 //! Writes the records that the readers of a query get.
 
-use crate::Outcome;
 use crate::output::{HeaderList, Inherited, Written};
 use crate::rows::{self, RowChange};
+use crate::{Outcome, withheld};
 use sql_expr::json::{self, Shape};
 use sql_expr::plan::{Encoding, Member, ORDER_HEADER, Output, ResultPart, Results, SortKey};
 use sql_expr::{Type, Value};
@@ -13,6 +13,8 @@ use std::ops::Range;
 const NO_KEY: &str = "the record is a tombstone, so the query cannot compute its new key; \
                       compute the key from `_key` alone, or set on-fault = \"drop\"";
 
+const NULL_KEY: &str = "the column `_key` is null, which the key of an updated result cannot be";
+
 /// [`Results`] that are ready to be written.
 pub struct ResultWriter {
     key: PartWriter,
@@ -20,11 +22,42 @@ pub struct ResultWriter {
     headers: Option<usize>,
     timestamp: Option<usize>,
     order: Vec<SortKey>,
+    /// The column that must not be null, because it is the key in a compacted topic.
+    needed_key: Option<usize>,
+    can_fail: bool,
+    /// Whether a row that cannot be written is withheld.
+    pub withholds: bool,
 }
 
 impl ResultWriter {
-    pub fn new(Results { key, value, headers, timestamp, order, .. }: Results) -> Self {
-        Self { key: PartWriter::new(key, true), value: PartWriter::new(value, false), headers, timestamp, order }
+    pub fn new(Results { key, value, headers, timestamp, order, needs_key, .. }: Results) -> Self {
+        Self {
+            needed_key: if let ResultPart::Column(column, _) = key { needs_key.then_some(column) } else { None },
+            can_fail: headers.or(timestamp).is_some() || key.can_fail() || value.can_fail(),
+            withholds: needs_key,
+            key: PartWriter::new(key, true),
+            value: PartWriter::new(value, false),
+            headers,
+            timestamp,
+            order,
+        }
+    }
+
+    /// Removes the changes of the rows that it cannot write, if it withholds those.
+    pub fn withhold_faulty(&self, changes: &mut Vec<RowChange>) {
+        if self.withholds && (self.can_fail || self.needed_key.is_some()) {
+            withheld::remove_faulty(changes, &|row| self.check(row));
+        }
+    }
+
+    fn check(&self, row: &[Value]) -> Outcome {
+        if self.needed_key.is_some_and(|column| row[column].is_null()) {
+            return Err(NULL_KEY.to_owned());
+        }
+        if self.can_fail {
+            self.record(row, Inherited::Nothing)?;
+        }
+        Ok(())
     }
 
     /// Returns the columns that reach the key, the value or a header.

@@ -1,4 +1,5 @@
-//! How an update passes a step that can fail, if the fault policy skips records.
+//! How an update passes a step that can fail, if the fault policy skips records. A step that withholds rows needs
+//! this only for a function after it.
 //!
 //! The old row must be retracted even if the new one fails, but a rejected record has no results. So the step gets the whole update
 //! in a record that it never rejects, and then each new row again in a record of its own. All of these have the port [`PORT`].
@@ -48,11 +49,12 @@ pub fn process(record: &Record, operators: &Operators, writer: &Writer, out: &mu
     }
     for change in changes {
         let (is_insertion, mut part) = (change.is_insertion, Delta::default());
-        if part.add_all(vec![change], operators).is_err() {
+        // A new row for a function is computed only in its own record, so that it is not withheld twice.
+        let comes_again = is_insertion && matches!(writer, Writer::Call { .. });
+        if comes_again || part.add_all(vec![change], operators).is_err() {
             continue;
         }
         match writer {
-            Writer::Call { .. } if is_insertion => {}
             Writer::Call { .. } => writer.write(part, headers, out)?,
             Writer::Results(results)
                 if is_insertion && part.changes.iter().any(|new| results.record(&new.row, headers).is_err()) => {}

@@ -5,7 +5,7 @@ use crate::mini_batch::{MiniBatch, Stragglers};
 use crate::operators::Operators;
 use crate::output::{self, Inherited, Writer, Written, has_later_steps};
 use crate::tombstones::Tombstones;
-use crate::{Outcome, nested, placeholders, split, versions};
+use crate::{Outcome, nested, placeholders, split, versions, withheld};
 use json_scan::unavailable::{self, is_meant};
 use millrace::{Batch, Changes, NewRecord, Record};
 use sql_expr::plan::{Input, Member, Operator, Output, ResultPart, Results, StepConfig};
@@ -48,9 +48,9 @@ impl StatelessStep {
             stragglers: Stragglers::default(),
             ticks: has_own_times && has_later_steps(&config.output) && !config.any_order,
             source: RowSource::new(&config),
-            operators: Operators::new(&config.before)?,
+            operators: Operators::before(&config)?,
             tombstones: Tombstones::new(&config),
-            writer: Writer::new(config.output),
+            writer: Writer::new(config.output).withholding(config.withholds),
             is_filter: changes_nothing && keeps_rows,
         })
     }
@@ -72,6 +72,10 @@ impl StatelessStep {
 
     /// Appends the results of a record. The caller must discard them after an error.
     pub fn process(&self, record: &Record, out: &mut Vec<Written>) -> Outcome {
+        withheld::report(self.results_of(record, out))
+    }
+
+    fn results_of(&self, record: &Record, out: &mut Vec<Written>) -> Outcome {
         let Self { source, operators, writer, .. } = self;
         match (source, self.tombstones.as_ref().filter(|_| record.value().is_none())) {
             (_, Some(tombstones)) => tombstones.pass(record, source, writer, out),

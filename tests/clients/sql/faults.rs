@@ -44,6 +44,8 @@ fn fails(broker: &Broker, line: &str, parts: &[&str]) {
 #[test]
 fn a_replaced_record_of_a_table_neither_stops_a_query_nor_returns_with_a_redrive() {
     let Some(broker) = start() else { return };
+    // A record that does not have the declared columns is no row yet, so the fault policy applies to it.
+    let query = |sql, settings| query(sql, settings) + "[columns]\nprices = 'n INT'";
     apply(&broker, &[("prices", TABLE), ("halts", &query(SUM, ""))]);
     for (key, n) in [("a", "1"), ("a", "\"bad\""), ("b", "\"bad\""), ("a", "2")] {
         put(&broker, key, n);
@@ -73,12 +75,14 @@ fn the_row_of_a_later_step_is_readable_and_goes_back_only_if_it_cannot_falsify_t
         query(&format!("SELECT {result} FROM {from}"), SETS_ASIDE)
             + "grace = '1s'\nidle-timeout = '1h'\nlate = 'dead-letter'\n[columns]\norders = 'shop TEXT, n INT, at TIMESTAMPTZ'"
     };
-    let total = query("SELECT 12 / sum(n::int) AS n FROM orders", SETS_ASIDE);
+    // An updated row becomes a dead letter if the topic refuses its result.
+    let long = "SELECT repeat('x', 5000 - 1500 * sum(n::int)::int) AS n FROM orders";
+    let total = "config.'max.message.bytes' = 2000\n".to_owned() + &query(long, SETS_ASIDE);
     apply(&broker, &[("orders", ""), ("hourly-dead-letters", ""), ("total-dead-letters", ""), ("total", &total)]);
     apply(&broker, &[("hourly", &hourly("shop, 12 / sum(n) AS n"))]);
     let order = |n: i32, hour: u8| [json!({"shop": "east", "n": n, "at": format!("2013-01-01T0{hour}:00:00Z")})];
     produce(&broker, "orders", &order(0, 1));
-    await_said(&broker, "dead-letters list total-dead-letters", "division by zero");
+    await_said(&broker, "dead-letters list total-dead-letters", "query total, step compute-1");
     produce(&broker, "orders", &order(3, 5));
     fails(&broker, "dead-letters redrive total-dead-letters", &["could replace a newer one", "plugin reset"]);
 

@@ -16,6 +16,7 @@ mod tutorial;
 mod typed;
 mod versions;
 mod windows;
+mod withheld;
 
 use crate::commands::{done, run};
 use millrace_tests::broker::{Broker, skipped_on_kafka};

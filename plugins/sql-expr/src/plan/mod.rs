@@ -9,11 +9,13 @@
 //!
 //! The metadata stores these configs as JSON, so they can only gain variants, and fields with defaults.
 
+mod clock_filter;
 mod sequences;
 mod stateful;
 
 use crate::json::{Field, Shape};
 use crate::{Direction, Expr};
+pub use clock_filter::{ClockComparison, ClockFilter};
 pub use sequences::{Sequence, UpdatedSessions};
 use serde::{Deserialize, Serialize};
 pub use stateful::{
@@ -234,6 +236,21 @@ pub enum ResultPart {
     Column(usize, Encoding),
     /// A JSON object.
     Object(Vec<Member>),
+}
+
+impl ResultPart {
+    /// Returns true if a row may have no such part: its JSON may be no object, or a typed form may be too narrow.
+    pub fn can_fail(&self) -> bool {
+        let is_typed = |shape: &Shape| *shape != Shape::plain(&shape.sql_type());
+        match self {
+            Self::Object(members) => members.iter().any(|member| match member {
+                Member::Field(_, field) => is_typed(&field.shape),
+                Member::All { .. } => true,
+            }),
+            Self::Column(_, Encoding::Json(shape)) => is_typed(shape),
+            Self::Unchanged | Self::Null | Self::Column(..) => false,
+        }
+    }
 }
 
 /// Fields of a JSON object.

@@ -41,6 +41,8 @@ pub enum Stateful {
     Extreme(Extreme),
     /// The same rows so far, for windows that never close.
     UpdatedExtreme(UpdatedExtreme),
+    /// A condition on the broker's clock.
+    ClockFilter(super::ClockFilter),
     /// Yields its rows as they are. It begins a task that needs no other state.
     Pass,
     /// Gathers all rows of each key for a table, which has them without the key.

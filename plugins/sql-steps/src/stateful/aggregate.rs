@@ -6,9 +6,10 @@
 use super::entries::{self, END_OF_INPUT, MEMBER, Waiting};
 use super::windows::WindowedRows;
 use super::{Context, ROWS_PER_CALL, StatefulOperator, distinct};
-use crate::Outcome;
 use crate::input::Delta;
+use crate::mini_batch::is_harmless;
 use crate::rows::{self, FOREIGN, Row, RowChange, number_bytes, read_number};
+use crate::{Outcome, withheld};
 use millrace::Record;
 use sql_expr::aggregate::Accumulator;
 use sql_expr::plan::{Aggregate, AggregateCall};
@@ -19,6 +20,16 @@ use std::cmp::Ordering;
 pub fn argument<'a>(call: &AggregateCall, row: &'a [Value]) -> Option<&'a Value> {
     let counts = call.filter.is_none_or(|filter| rows::is_true(&row[filter]));
     counts.then(|| call.argument.map_or(&Value::Boolean(true), |column| &row[column]))
+}
+
+/// Fails if a call would refuse its argument in any group, as `sum` does with a number that has too many digits.
+fn check_arguments(calls: &[AggregateCall], row: &[Value]) -> Outcome {
+    for call in calls {
+        if let Some(value) = argument(call, row).filter(|value| !is_harmless(value)) {
+            call.function.start().add(value)?;
+        }
+    }
+    Ok(())
 }
 
 pub fn read_accumulators(calls: &[AggregateCall], bytes: &mut &[u8]) -> Outcome<Vec<Accumulator>> {
@@ -61,6 +72,9 @@ impl<'a> Group<'a> {
 
 impl StatefulOperator for Aggregate {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
+        if context.step.before.withholds() {
+            withheld::remove_faulty(&mut delta.changes, &|row| check_arguments(&self.calls, row));
+        }
         if let Some(end) = self.held_by {
             let rows = WindowedRows { keys: self.keys, end, retracts: self.retracts };
             return rows.update(delta.changes, context, &|head, run, context| {

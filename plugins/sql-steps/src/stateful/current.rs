@@ -13,11 +13,11 @@
 use super::entries::{self, GROUP};
 use super::tables::check_size;
 use super::{Context, StatefulOperator};
-use crate::Outcome;
 use crate::events::{self, LARGE_VALUE, has_doubtful_null, with_earlier_values};
 use crate::input::Delta;
 use crate::rows::{self, FOREIGN, RowChange, number_bytes, read_number};
 use crate::versions::{Action, Lack, Lacking, Mark, Version};
+use crate::{Outcome, withheld};
 use json_scan::unavailable::REASON;
 use millrace::Record;
 use sql_expr::Value;
@@ -79,6 +79,7 @@ impl<'a> Key<'a> {
             let changes = rows::read_changes(row.map(|it| it.value).unwrap_or_default())?;
             changes.into_iter().for_each(|change| context.emit(change.row, is_insertion));
         }
+        withheld::remove_markers(&mut context.changes);
         if has_rows {
             context.state.put(self.head, self.bytes()?);
         } else {

@@ -5,12 +5,14 @@
 
 mod aggregate;
 mod as_of;
+mod clock_filter;
 mod current;
 mod distinct;
 mod entries;
 mod extreme;
 mod frames;
 mod join;
+mod moving_bound;
 mod over;
 mod ranges;
 mod rank;
@@ -24,11 +26,11 @@ mod tests;
 mod updated_extreme;
 mod windows;
 
-use crate::Outcome;
 use crate::input::{Delta, RowSource};
 use crate::operators::Operators;
 use crate::output::{Inherited, Writer, Written, has_later_steps};
 use crate::rows::{self, FAILED, FORMAT, Row, RowChange, number_bytes};
+use crate::{Outcome, withheld};
 use millrace::{Reads, Record, State, inputs};
 use sql_expr::Value;
 use sql_expr::plan::{Stateful, StepConfig};
@@ -85,7 +87,8 @@ impl StatefulStep {
     /// Prepares a step, and tells the broker how its results depend on the time.
     pub fn new(config: StepConfig) -> Outcome<Self> {
         let source = RowSource::new(&config);
-        let StepConfig { before, stateful, after, output, grace, expiry, any_order, .. } = config;
+        let before = Operators::before(&config)?;
+        let StepConfig { stateful, after, output, grace, expiry, any_order, .. } = config;
         let stateful = stateful.ok_or("this step has no state, so the plugin `sql` must run it")?;
         let operator: Box<dyn StatefulOperator> = match stateful {
             Stateful::Latest => Box::new(tables::Latest),
@@ -95,6 +98,7 @@ impl StatefulStep {
             Stateful::Remember { keys } => Box::new(tables::Remember { keys }),
             Stateful::Extreme(extreme) => Box::new(extreme),
             Stateful::UpdatedExtreme(extreme) => Box::new(extreme),
+            Stateful::ClockFilter(filter) => Box::new(clock_filter::ByClock::new(filter)?),
             Stateful::Pass => Box::new(Pass),
             Stateful::Identify => Box::new(tables::Identify),
             Stateful::Aggregate(aggregate) => Box::new(aggregate),
@@ -116,7 +120,7 @@ impl StatefulStep {
         if let Some(delay) = operator.delay() {
             inputs::declare_delay(Duration::from_millis((grace + delay + 1).unsigned_abs()));
         }
-        let (before, after) = (Operators::new(&before)?, Operators::new(&after)?);
+        let after = Operators::new(&after)?;
         let ticks = !any_order && has_later_steps(&output);
         Ok(Self { source, before, operator, after, writer: Writer::new(output), grace, expiry, ticks })
     }
@@ -128,6 +132,10 @@ impl StatefulStep {
 
     /// Returns the results of a record.
     pub fn process(&self, record: &Record, state: &mut State) -> Outcome<Vec<Written>> {
+        withheld::report(self.results_of(record, state))
+    }
+
+    fn results_of(&self, record: &Record, state: &mut State) -> Outcome<Vec<Written>> {
         let delta = self.source.read(record, &self.before)?;
         if matches!(self.source, RowSource::Record(_)) && record.key().is_none() && !delta.changes.is_empty() {
             return Err("the record has no key, but the query relies on the topic being partitioned by key; \
@@ -145,6 +153,10 @@ impl StatefulStep {
 
     /// Returns the results that are due, and asks for a call when the next ones are.
     pub fn wake(&self, state: &mut State) -> Outcome<Vec<Written>> {
+        withheld::report(self.due_results(state))
+    }
+
+    fn due_results(&self, state: &mut State) -> Outcome<Vec<Written>> {
         let mut context = Context::new(self, state);
         self.operator.resume(&mut context)?;
         let mut closed = None;

@@ -1,10 +1,10 @@
 //! The operators that convert between the changes of rows and the records of compacted topics.
 
 use super::{Context, StatefulOperator, entries};
-use crate::Outcome;
 use crate::input::Delta;
 use crate::output::Written;
 use crate::rows::{self, FORMAT, RowChange};
+use crate::{Outcome, withheld};
 use millrace::Record;
 use sha2::{Digest, Sha256};
 use sql_expr::Value;
@@ -63,6 +63,7 @@ impl StatefulOperator for Latest {
         context.list(&head)?.into_iter().for_each(|old| context.emit(old.row, false));
         context.set_list(&head, &delta.changes)?;
         delta.changes.into_iter().for_each(|new| context.emit(new.row, true));
+        withheld::remove_markers(&mut context.changes);
         context.flush(delta.timestamp)
     }
 }

@@ -55,6 +55,7 @@ function Downloads({ run: { state, hasGaps, progress, rows }, plan }) {
 /** @param {{run: Run}} props */
 function Omissions({ run: { state, progress, hasGaps, rows } }) {
 	const { dropped = 0, late = 0, faults = [], absent_fields = [], held_topics = [], waiting } = progress ?? {};
+	const withheld = progress?.withheld ?? [];
 	const notices = [
 		state === "full" && ["The page cannot hold more rows", "Add a LIMIT, or use `millrace sql` for all of them."],
 		state === "running" && waiting && ["The query waits", format.sentence(waiting)],
@@ -65,6 +66,10 @@ function Omissions({ run: { state, progress, hasGaps, rows } }) {
 		late > 0 && [
 			`The result leaves out ${format.plural(late, "late record")}`,
 			"A longer grace period lets windows wait for them.",
+		],
+		withheld.length > 0 && [
+			"The result lacks rows until they can be computed",
+			withheld.map(format.sentence).join("\n"),
 		],
 		held_topics.length > 0 && [
 			`The result leaves out the records after an open transaction in ${held_topics.join(", ")}`,

@@ -26,6 +26,7 @@ export interface SqlProgress {
 	faults: string[];
 	absent_fields: string[];
 	held_topics: string[];
+	withheld?: string[];
 	waiting?: string;
 }
 

@@ -318,6 +318,9 @@ pub struct TimeOptions {
     /// Whether it writes a table for a join with a floor. The join takes its rows first, whatever their timestamps are.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub precedes_streams: bool,
+    /// Whether the stream time is the broker's clock (`stream-time = "clock"`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_clock: bool,
     /// The time without records after which the windows of a partition are closed, if it is not the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,

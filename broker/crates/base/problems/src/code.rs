@@ -147,6 +147,8 @@ codes! {
     TimeHeld = "time-held",
     /// Records have arrived after their windows had closed.
     RecordsLate = "records-late",
+    /// The results of a query or a plugin lack rows that fail, until those are corrected.
+    RowsWithheld = "rows-withheld",
     /// Retention will soon delete records that a sink has not delivered.
     RecordsExpiring = "records-expiring",
     /// Records were deleted before a group, a queue, a plugin or a sink had processed them, or dead letters before a redrive.

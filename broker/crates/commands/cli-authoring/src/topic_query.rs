@@ -21,7 +21,7 @@ use millrace_config::builtin::Builtin;
 use millrace_control_queries::{PlanRunner, RunnerOptions, RunnerOutput, resolve_functions};
 use millrace_files::TopicFile;
 use millrace_files::query::STATE;
-use millrace_model::IntoOrdered as _;
+use millrace_model::{Clock as _, IntoOrdered as _, SystemClock};
 use millrace_plugin_host::{CancelToken, RuntimeOptions};
 use millrace_plugins::{Plugins, TracedRecords};
 use millrace_sql::Plan;
@@ -70,6 +70,7 @@ impl LocalTopicQuery {
             clock: None,
             halts: false,
             state_bytes: state.map_or(STATE, |it| it.value),
+            now: SystemClock::default().now(),
         };
         Ok(Self { plugins, plan, options, inputs, absent_fields: Vec::new() })
     }

@@ -87,6 +87,7 @@ mod backoff;
 mod chain;
 mod changelog;
 mod claim;
+mod clock_time;
 mod error;
 mod events;
 mod floor;
@@ -116,6 +117,7 @@ mod timekeeper;
 mod tombstones;
 mod upstream;
 mod watermark;
+mod withheld;
 mod writer;
 
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};

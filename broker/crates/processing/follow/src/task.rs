@@ -20,6 +20,7 @@ use crate::late::LateProblem;
 use crate::portion::{Portion, time_on_network};
 use crate::table_writers::Awaited;
 use crate::timekeeper::Timekeeper;
+use crate::withheld::WithheldProblem;
 use crate::{FollowError, lag};
 use compacted::Stop;
 use millrace_client::{OffsetSpec, Producer};
@@ -208,6 +209,7 @@ impl Task {
         self.await_cleared(std::mem::take(&mut timekeeper.has_halted)).await?;
         // After an error the whole state has to be restored, so it is better to wait for new leaders of the outputs and the coordinators.
         if let Some(changelog) = &changelog {
+            self.pass_clock_to(Some(&changelog.state));
             // A query can have a result without any record, such as a count of 0.
             if self.chain.main.follow.query.is_some() {
                 changelog.state.request_wake();
@@ -220,6 +222,7 @@ impl Task {
             timekeeper.begin_merge(self.restore_merge(&partition, offset, &mut claim.cursor).await?);
         }
         absence.begin(attempt.restoring);
+        let mut withheld = WithheldProblem::new(self);
         let mut is_behind = true;
         let mut inbox = InboxWatch::default();
         let mut awaited: Vec<_> = self.chain.steps.iter().map(|_| Awaited::default()).collect();
@@ -228,6 +231,7 @@ impl Task {
             attempt.has_advanced |= has_caught_up;
             is_behind &= !has_caught_up;
             let state = changelog.as_ref().map(|changelog| &changelog.state);
+            withheld.update(self, state);
             tokio::select! {
                 biased;
                 arrival = inbox.next(self) => {
@@ -247,6 +251,7 @@ impl Task {
                     continue;
                 }
                 waited = timekeeper.wait(self, &partition, (offset, claim.progress), state) => waited?,
+                () = self.await_clock(state) => {}
             }
             if has_caught_up && self.chain.reads_table() {
                 claim.ahead_of_cleaner = Some(self.io.clock.now());
@@ -483,6 +488,7 @@ impl Task {
         timekeeper: &'a mut Timekeeper,
     ) -> Result<Work<'a>, FollowError> {
         timekeeper.move_horizon(changelog.map(|changelog| &changelog.state));
+        self.pass_clock_to(changelog.map(|changelog| &changelog.state));
         let mut all = Vec::new();
         for step in &self.chain.steps {
             let state = changelog.filter(|_| step.has_state()).map(|changelog| changelog.state.clone());

@@ -1,5 +1,6 @@
 //! The guest's answer to a call.
 
+use crate::keyed::WithheldRows;
 use wasmtime::component::{ComponentType, Lift};
 
 /// A record that a plugin refuses.
@@ -49,7 +50,7 @@ pub(crate) struct Emitted {
 
 /// The answer of a guest for a range of records. [`crate::Records::apply`] checks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer(pub(crate) AnswerContent);
+pub struct Answer(pub(crate) AnswerContent, pub(crate) WithheldRows);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AnswerContent {
@@ -63,7 +64,7 @@ pub(crate) enum AnswerContent {
 
 impl Answer {
     /// The answer that keeps every record as it is.
-    pub const UNCHANGED: Self = Self(AnswerContent::Unchanged);
+    pub const UNCHANGED: Self = Self(AnswerContent::Unchanged, WithheldRows::NONE);
 
     /// Creates the answer of a filter: a bit for each record that is set if the record is kept, and the refused records.
     pub fn selection(keep: Vec<u8>, rejected: Vec<Rejection>) -> Self {
@@ -97,6 +98,11 @@ impl Answer {
             *outputs = chosen;
         }
         self
+    }
+
+    /// Returns how the call has changed the numbers of withheld rows.
+    pub const fn withheld(&self) -> &WithheldRows {
+        &self.1
     }
 
     /// Replaces the reason of each rejection.
@@ -137,7 +143,7 @@ impl From<Selection> for Answer {
             return Self::UNCHANGED;
         }
         selection.rejected.iter_mut().for_each(|rejection| cut(&mut rejection.reason, REASON));
-        Self(AnswerContent::Selection(selection))
+        Self(AnswerContent::Selection(selection), WithheldRows::NONE)
     }
 }
 
@@ -147,20 +153,20 @@ impl From<Changes> for Answer {
             return Self::UNCHANGED;
         }
         changes.rejected.iter_mut().for_each(|rejection| cut(&mut rejection.reason, REASON));
-        Self(AnswerContent::Changes(changes))
+        Self(AnswerContent::Changes(changes), WithheldRows::NONE)
     }
 }
 
 impl From<Routes> for Answer {
     fn from(mut routes: Routes) -> Self {
         routes.rejected.iter_mut().for_each(|rejection| cut(&mut rejection.reason, REASON));
-        Self(AnswerContent::Routes(routes))
+        Self(AnswerContent::Routes(routes), WithheldRows::NONE)
     }
 }
 
 impl From<Emitted> for Answer {
     fn from(mut emitted: Emitted) -> Self {
         emitted.rejected.iter_mut().for_each(|rejection| cut(&mut rejection.reason, REASON));
-        Self(AnswerContent::Emitted(emitted, None))
+        Self(AnswerContent::Emitted(emitted, None), WithheldRows::NONE)
     }
 }

@@ -707,12 +707,12 @@ mod tests {
         let record = [0, AS_IT_WAS, 0, VALUE, 0, AS_IT_WAS, 0, 0];
         for (verdict, span) in [(super::VALUE, &[0, VALUE][..]), (RECORD, &record)] {
             let answer = |count: usize| {
-                Answer(AnswerContent::Changes(Changes {
+                Answer::from(Changes {
                     verdicts: vec![verdict; count],
                     data: vec![0; VALUE as usize],
                     spans: span.repeat(count),
                     rejected: Vec::new(),
-                }))
+                })
             };
             let records = empty_records(6000);
             let mut out = Applied::with_capacity(0);

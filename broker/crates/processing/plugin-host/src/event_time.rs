@@ -8,7 +8,7 @@ use crate::apply::{Applied, OnRejection};
 use crate::attachment::Attachment;
 use crate::cancel::CancelToken;
 use crate::horizon::Horizon;
-use crate::keyed::{Entries, KeyedStore, Stores};
+use crate::keyed::{Entries, KeyedStore, Stores, WithheldRows};
 use crate::records::{Records, WORDS};
 use millrace_model::record::write_varlong;
 use millrace_model::{Message, message};
@@ -41,6 +41,8 @@ pub struct Woken {
     pub base_timestamp: i64,
     /// The number of calls.
     pub calls: u64,
+    /// How they have changed the numbers of withheld rows.
+    pub withheld: WithheldRows,
 }
 
 impl Entries {
@@ -60,6 +62,7 @@ impl Entries {
 
     /// Returns the time up to which the guest is woken if the caller asks for `until`.
     fn due_until(&self, until: i64) -> i64 {
+        let until = if self.event_time.is_clock { 0 } else { until };
         until.max(self.time).max(self.event_time.timers.awaited)
     }
 
@@ -90,9 +93,16 @@ impl KeyedStore {
     /// Advances the stream time, unless the guest has to be woken before.
     pub fn advance_time(&self, time: i64) {
         let mut entries = self.lock();
-        if entries.event_time.wake_at.is_none_or(|wake_at| wake_at > time) {
+        if !entries.event_time.is_clock && entries.event_time.wake_at.is_none_or(|wake_at| wake_at > time) {
             entries.advance(time);
         }
+    }
+
+    /// Advances the stream time to the time of a clock. From then on, nothing else advances it.
+    pub fn follow_clock(&self, now: i64) {
+        let mut entries = self.lock();
+        entries.event_time.is_clock = true;
+        entries.advance(now);
     }
 
     /// Makes a call without records due at the present stream time.
@@ -150,7 +160,8 @@ impl Attachment {
     /// # Errors
     /// Fails if a call has a fault, or if the plugin rejects it. The state must then be restored.
     pub fn wake(&self, stores: &Stores, until: i64, cancel: &CancelToken) -> Result<Woken, Fault> {
-        let mut woken = Woken { emitted: Applied::with_capacity(0), base_timestamp: 0, calls: 0 };
+        let mut woken =
+            Woken { emitted: Applied::with_capacity(0), base_timestamp: 0, calls: 0, withheld: WithheldRows::NONE };
         let (Some(state), mut record) = (&stores.state, Records::default()) else { return Ok(woken) };
         woken.emitted.outputs = self.options().outputs.len();
         // These calls have no records, so no origin may advance their time.
@@ -176,6 +187,7 @@ impl Attachment {
                 return Err(Fault::Answer(rejection.reason.clone().into()));
             }
             record.apply(0..1, &answer, OnRejection::Drop, &mut woken.emitted)?;
+            woken.withheld.merge(answer.withheld());
             state.accept();
             state.lock().event_time.has_changes = false;
         }

@@ -343,9 +343,10 @@ fn call<T: Mode>(
     let state = store.data_mut().as_mut();
     state.stores = Stores::default();
     state.memory.reservation = None;
-    let outputs = state.call.take().and_then(|call| call.outputs);
+    let CallProgress { outputs, withheld, .. } = state.call.take().unwrap_or_default();
     state.end_lines();
     let answer: Answer = answer.map_err(|error| fault(state, &error))?;
+    let answer = Answer(answer.0, withheld);
     // A guest that survives a failed allocation may have rejected a valid record because of it.
     state.memory.check_budget()?;
     Ok(answer.with_outputs(outputs).map_reasons(|reason| state.without_secrets(reason)))

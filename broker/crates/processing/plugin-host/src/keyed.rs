@@ -12,9 +12,11 @@
 mod changes;
 mod floor;
 mod table;
+mod withheld;
 
 pub use changes::{ChangePage, ChangeView};
 pub use floor::{Floor, held_expiry, held_time, plain_expiry};
+pub use withheld::WithheldRows;
 
 use crate::horizon::Horizon;
 use crate::timers::progress::TimerProgress;
@@ -191,6 +193,8 @@ fn size(key: &[u8], value: Option<&StoredValue>) -> u64 {
 pub(crate) struct EventTime {
     /// Whether records leave the stream time as it is.
     pub is_held: bool,
+    /// Whether only [`KeyedStore::follow_clock`] advances it.
+    pub is_clock: bool,
     /// The timestamp of the current record.
     pub timestamp: i64,
     /// The earliest time for which the guest has asked to be woken.
@@ -227,7 +231,7 @@ impl Entries {
         self.event_time.timestamp = timestamp;
         self.event_time.addition = None;
         self.event_time.timers.leave_record();
-        if !self.event_time.is_held && timestamp <= self.event_time.horizon.latest() {
+        if !self.event_time.is_held && !self.event_time.is_clock && timestamp <= self.event_time.horizon.latest() {
             self.time = self.record_time();
         }
         self.time
@@ -235,6 +239,7 @@ impl Entries {
 
     /// Like [`Self::begin_record`], and advances the stream time to `time`, also if it is held. The floor can rise, too.
     pub(crate) fn begin_record_at(&mut self, timestamp: i64, time: i64) -> i64 {
+        let time = if self.event_time.is_clock { 0 } else { time };
         self.time = self.begin_record(timestamp).max(time);
         self.make_room_for_record();
         self.time
@@ -320,7 +325,7 @@ impl Entries {
         let floor = self.floor;
         let mut visit = |key: &[u8], value: &StoredValue| {
             let is_wanted = end.is_none_or(|end| key < end) && found.len() < limit as usize;
-            if is_wanted && is_live(value, time, &floor) {
+            if is_wanted && key != withheld::KEY && is_live(value, time, &floor) {
                 found.push((key.to_vec(), value.bytes.to_vec()));
                 bytes += size(key, Some(value));
             }

@@ -109,7 +109,9 @@ pub use event_time::{LateRecord, Woken};
 pub use field_reports::FieldReports;
 pub use horizon::Horizon;
 pub use interfaces::Interfaces;
-pub use keyed::{ChangePage, ChangeView, Floor, KeyChange, KeyedStore, Stores, held_expiry, held_time, plain_expiry};
+pub use keyed::{
+    ChangePage, ChangeView, Floor, KeyChange, KeyedStore, Stores, WithheldRows, held_expiry, held_time, plain_expiry,
+};
 pub use logs::{LogLine, LogLines};
 pub use needs::Need;
 pub use options::{Interruption, RuntimeOptions};

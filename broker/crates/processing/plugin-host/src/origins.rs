@@ -1,5 +1,6 @@
 //! What a call knows about the origins of its records, and what the guest has said about its results.
 
+use crate::keyed::WithheldRows;
 use crate::records::Records;
 use std::ops::Range;
 use std::sync::Arc;
@@ -71,4 +72,6 @@ pub(crate) struct CallProgress {
     pub(crate) begun: usize,
     /// The outputs that it has chosen for its results.
     pub outputs: Option<Vec<u32>>,
+    /// What it has reported about withheld rows.
+    pub withheld: WithheldRows,
 }

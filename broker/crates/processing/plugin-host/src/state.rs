@@ -253,6 +253,9 @@ impl State {
         if level == Level::Trace && self.shared_log.field_reports.note(&line) {
             return;
         }
+        if level == Level::Trace && self.call.as_mut().is_some_and(|call| call.withheld.note(&line)) {
+            return;
+        }
         if self.shared_log.admit(self.log_clock.now()) {
             let plugin = &*self.plugin;
             let topic = &*self.topic;

@@ -68,8 +68,8 @@ pub use table::{Table, TableError, TableFiles};
 
 pub use millrace_plugin_host::{
     ChangePage, ChangeView, Floor, Horizon, InMemory, KeyChange, KeyedStore, Kind, RecordOrigin, RecordOrigins,
-    ResultOrdering, Route, RoutePartition, StoredValue, Stores, Values, allocator, description, held_expiry, held_time,
-    plain_expiry,
+    ResultOrdering, Route, RoutePartition, StoredValue, Stores, Values, WithheldRows, allocator, description,
+    held_expiry, held_time, plain_expiry,
 };
 
 use futures::FutureExt;

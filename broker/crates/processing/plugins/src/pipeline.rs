@@ -29,7 +29,7 @@ use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
 use millrace_plugin_host::{
-    Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores,
+    Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores, WithheldRows,
 };
 use millrace_plugin_types::{Effect, PluginTotals};
 use routed::Routing;
@@ -264,6 +264,8 @@ pub struct Processed {
     pub partly_kept: BTreeSet<i32>,
     /// The late records of an aggregate, unless they are dropped.
     pub late_dead_letters: Vec<RecordRejection>,
+    /// How the plugins have changed the numbers of the rows that they withhold.
+    pub withheld: WithheldRows,
     /// The records whose results do not fit the schema of their output, at the follow stage. The batch does not have them, and the fault policy is
     /// not applied yet.
     pub unfit: Vec<RecordRejection>,
@@ -712,7 +714,9 @@ impl BatchRun<'_> {
                 RunMode::Inline => self.withheld.borrow_mut().push(tally),
                 RunMode::GuestThread => tally.show(state, self),
             }
-            let RunResult { mut applied, refusals, dropped, late, deferred: rest, balance, diagnosis } = result?;
+            let RunResult { mut applied, refusals, dropped, late, withheld, deferred: rest, balance, diagnosis } =
+                result?;
+            processed.withheld.merge(&withheld);
             processed.diagnosis.failed.extend(diagnosis.failed);
             processed.diagnosis.exceptions.extend(diagnosis.exceptions);
             deferred = rest.or(deferred);

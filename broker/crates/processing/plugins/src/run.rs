@@ -23,7 +23,9 @@ use millrace_model::{Message, message};
 use millrace_partition::{RecordRejection, StageOutcome};
 use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::RunMode;
-use millrace_plugin_host::{Answer, Applied, Attachment as Attached, Kind, LateRecord, OnRejection, Records, Stores};
+use millrace_plugin_host::{
+    Answer, Applied, Attachment as Attached, Kind, LateRecord, OnRejection, Records, Stores, WithheldRows,
+};
 use millrace_plugin_types::{Effect, Fault};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -124,6 +126,7 @@ pub(super) struct RunResult {
     pub dropped: Vec<i32>,
     /// The records that an aggregate has left out because they are late.
     pub late: Vec<RecordRejection>,
+    pub withheld: WithheldRows,
     /// The offset delta of the first record that is left for the next run.
     pub deferred: Option<i32>,
     pub balance: RecordBalance,
@@ -158,6 +161,7 @@ pub(super) struct AttachmentRun<'a> {
     late: Vec<RecordRejection>,
     /// The number of late records for which the plugin has emitted the results of others.
     late_sources: u64,
+    withheld: WithheldRows,
     stop: Option<Stop>,
     calls: u64,
     guest_ns: u64,
@@ -195,6 +199,7 @@ impl<'a> AttachmentRun<'a> {
             filtered: 0,
             late: Vec::new(),
             late_sources: 0,
+            withheld: WithheldRows::NONE,
             stop: None,
             calls: 0,
             guest_ns: 0,
@@ -443,6 +448,7 @@ impl<'a> AttachmentRun<'a> {
             }
             Err(fault) => return Err(CallError::Fault(fault)),
         }
+        self.withheld.merge(answer.withheld());
         let mut late = Vec::new();
         if let Some(state) = &self.batch.stores.state {
             late = state.take_late(range.len(), answer);
@@ -599,6 +605,7 @@ impl<'a> AttachmentRun<'a> {
             refusals: self.refusals,
             dropped: self.dropped,
             late: self.late,
+            withheld: self.withheld,
             deferred,
             diagnosis: self.diagnosis,
         })

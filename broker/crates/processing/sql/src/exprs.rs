@@ -17,6 +17,15 @@ pub(crate) fn used_columns(expr: &Expr) -> Vec<Id> {
     ids
 }
 
+/// Returns each use of a column in an expression, so that it can be replaced.
+pub(crate) fn columns_mut(expr: &mut Expr) -> Vec<&mut Id> {
+    match expr {
+        Expr::Column(id) => vec![id],
+        Expr::Constant(_) => Vec::new(),
+        Expr::Call(_, operands) => operands.iter_mut().flat_map(columns_mut).collect(),
+    }
+}
+
 /// Wraps a value that only an operator reads, so that its type and its tags do not matter.
 pub(crate) fn untyped(expr: Expr) -> Typed {
     Typed { expr, ty: Type::Unknown, tags: Tags::new() }
@@ -157,18 +166,6 @@ pub(crate) fn tagged_input(expr: &Expr, columns: &Columns) -> Option<(String, Ta
         Some((name, value)) => (!value.tags.is_empty()).then_some((name, value.tags)),
         None => expr.operands().iter().find_map(|operand| tagged_input(operand, columns)),
     }
-}
-
-/// Makes each function and each array or row null, which bounds the cost of an evaluation. Their operands can still
-/// fail.
-pub(crate) fn without_functions(expr: Expr) -> Expr {
-    let Expr::Call(operation, operands) = expr else { return expr };
-    let operands = operands.into_iter().map(without_functions).collect();
-    if !matches!(operation, Operation::Function(..) | Operation::Array | Operation::Row) {
-        return Expr::Call(operation, operands);
-    }
-    let evaluated = Expr::Call(Operation::IsNull, vec![Expr::Call(Operation::Array, operands)]);
-    Expr::Call(Operation::Case, vec![evaluated, NULL, NULL])
 }
 
 /// Returns a time that is 1970 where `time` is null or fails, if there is such an expression.

@@ -10,6 +10,7 @@
 mod analyze;
 mod bind;
 mod choose;
+mod clock_filters;
 mod columns;
 mod content;
 mod declaration;

@@ -156,6 +156,8 @@ pub enum StateBound {
     Expiry(Duration),
     /// Its floor: the entries with the earliest times are freed when it is full.
     Floor,
+    /// The broker's clock, which is the stream time of its step.
+    Clock,
     /// It has no entries.
     Empty,
     /// Only the limit on its size.

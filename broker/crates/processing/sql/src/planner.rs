@@ -48,6 +48,8 @@ pub(crate) struct Planner<'a> {
     /// The names that `AS` or `EXCEPT` has in quotes, so that they mean no undeclared field in another letter case.
     pub quoted_names: BTreeSet<String>,
     pub warnings: Vec<SqlError>,
+    /// The place of the last condition on the broker's clock.
+    pub clock_span: Span,
     /// The sizes that count against [`MAX_EXPRESSIONS`] and [`MAX_TERMS`].
     expressions: usize,
     terms: usize,
@@ -67,6 +69,7 @@ impl<'a> Planner<'a> {
             topics: BTreeMap::new(),
             further_parts: BTreeMap::new(),
             warnings: Vec::new(),
+            clock_span: Span::empty(),
             expressions: 0,
             terms: 0,
         }

@@ -66,6 +66,8 @@ pub struct Settings {
     pub zone: Option<String>,
     /// Whether the fault policy skips records.
     pub skips_faults: bool,
+    /// Whether the fault policy applies to updated rows too, because not all nodes can list those that are withheld.
+    pub rejects_updated_rows: bool,
     /// Whether records are divided anew even if the query groups them by their own keys.
     pub repartitions: bool,
     /// Whether rows of one key that are read together may become one update. By default, only those of windows that

@@ -37,6 +37,7 @@ impl Planner<'_> {
     pub(crate) fn results(mut self, relation: Relation) -> Result<Plan, SqlError> {
         let Relation { mut node, names, mut order, offset, limit, endless_order, correlated: _, is_total: _ } =
             relation;
+        self.place_clock_filters(&mut node)?;
         self.choose(&mut node, false)?;
         if let Some(span) = endless_order {
             node = self.sort_without_end(node, std::mem::take(&mut order), span)?;
@@ -51,7 +52,7 @@ impl Planner<'_> {
         let is_updating = node.traits.retracts;
         let is_ordered = !order.is_empty();
         let is_attached = self.is_attached();
-        let needs_key = is_updating && !self.is_ad_hoc();
+        let needs_key = is_updating && !self.is_ad_hoc() && !self.request.settings.rejects_updated_rows;
         let mut results = Results { key: ResultPart::Null, value, headers, timestamp, order, is_attached, needs_key };
         let (key_part, key) = self.result_key(&mut node, &parts, &columns_of(&results))?;
         results.key = key_part;
@@ -63,7 +64,7 @@ impl Planner<'_> {
         }
 
         let key_identity = if is_updating { self.key_identity(&node, &results.key) } else { String::new() };
-        let can_fail = headers.or(timestamp).is_some() || can_fail(&results.value);
+        let can_fail = headers.or(timestamp).is_some() || results.value.can_fail();
         let sink =
             Sink { columns: self.columns.sorted(columns_of(&results)), output: Output::Results(results), can_fail };
         let upserts = matches!(&node.core, Core::Keyed(last) if matches!(last.kind, KeyedKind::Upsert));
@@ -423,17 +424,4 @@ fn add_last(node: &mut Node, keys: Vec<Id>, kind: KeyedKind) {
 
 fn columns_of(results: &Results) -> Vec<Id> {
     output_columns(&mut Output::Results(results.clone())).into_iter().map(|id| *id).collect()
-}
-
-/// Returns true if a row may have no such value: its JSON may be no object, or a typed form may be too narrow.
-fn can_fail(value: &ResultPart) -> bool {
-    let is_typed = |shape: &Shape| *shape != Shape::plain(&shape.sql_type());
-    match value {
-        ResultPart::Object(members) => members.iter().any(|member| match member {
-            Member::Field(_, field) => is_typed(&field.shape),
-            Member::All { .. } => true,
-        }),
-        ResultPart::Column(_, Encoding::Json(shape)) => is_typed(shape),
-        ResultPart::Unchanged | ResultPart::Null | ResultPart::Column(..) => false,
-    }
 }

@@ -55,6 +55,7 @@ fn planned(options: &str, text: &str) -> Result<Plan, SqlError> {
         expiry: has("expires").then_some(Duration::from_secs(60)),
         zone: has("berlin").then(|| "Europe/Berlin".to_owned()),
         skips_faults: has("skips"),
+        rejects_updated_rows: has("rejects"),
         repartitions: has("repartitions"),
         mini_batches: has("batches").then_some(true),
         allows_tags_in_key: has("allows"),
@@ -193,6 +194,37 @@ fn joins_without_a_grace_period_have_their_golden_plans() {
 #[test]
 fn sessions_and_functions_with_over_without_a_grace_period_have_their_golden_plans() {
     check_golden("sequences.txt", true);
+}
+
+#[test]
+fn conditions_on_the_clock_have_their_golden_plans() {
+    check_golden("clock.txt", true);
+}
+
+#[test]
+fn only_steps_whose_rows_can_be_corrected_withhold_them() {
+    let versions = "customers FOR SYSTEM_TIME AS OF";
+    for (options, text, expected) in [
+        ("", "SELECT 1 / id FROM orders", ""),
+        ("", "SELECT 1 / count(*) FROM orders", "compute-1"),
+        ("rejects", "SELECT 1 / count(*) FROM orders", ""),
+        ("", "SELECT 1 / count(*) FROM TUMBLE(orders, at, INTERVAL '1' HOUR) GROUP BY window_start", ""),
+        (
+            "corrects",
+            "SELECT 1 / count(*) FROM TUMBLE(orders, at, INTERVAL '1' HOUR) GROUP BY window_start",
+            "compute-1",
+        ),
+        ("", "SELECT name::int FROM customers", "latest-1"),
+        ("stored", "SELECT name::int FROM customers", ""),
+        ("", "SELECT id FROM orders JOIN customers ON id / length(name) > 1", "latest-1 join-1 identify-1"),
+        ("", &format!("SELECT id, city FROM orders JOIN {versions} at ON name::int = id"), ""),
+        ("", &format!("SELECT id, city FROM orders JOIN {versions} PROCTIME() ON name::int = id"), "collect-1"),
+    ] {
+        let plan = planned(options, text).unwrap();
+        let withholding = Vec::from_iter(configs(&plan).filter(|(_, config)| config.withholds).map(|(name, _)| name));
+        assert_eq!(withholding.join(" "), expected, "{options}: {text}");
+        assert_eq!(plan.state_id, planned(&format!("{options} rejects"), text).unwrap().state_id);
+    }
 }
 
 #[test]

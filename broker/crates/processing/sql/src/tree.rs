@@ -120,6 +120,8 @@ pub(crate) enum KeyedKind {
     },
     /// Keeps the rows of each window that have the first value in this order.
     Extreme(SortKey),
+    /// Keeps the rows for which a condition on the broker's clock holds.
+    ClockFilter(Expr, Vec<sql_expr::plan::ClockComparison>),
     /// Gathers the rows of each key for the table of a look-up.
     Collect,
     /// Keeps one result for each key.
@@ -445,7 +447,7 @@ impl KeyedKind {
                 calls.iter().map(|(id, _)| *id).collect()
             }
             Self::Rank { number: id, .. } | Self::Identify(id) => vec![*id],
-            Self::Extreme(_) | Self::Collect | Self::Upsert | Self::Remember(_) => Vec::new(),
+            Self::Extreme(_) | Self::ClockFilter(..) | Self::Collect | Self::Upsert | Self::Remember(_) => Vec::new(),
         }
     }
 }

@@ -151,6 +151,9 @@ pub struct SqlProgress {
     pub dropped: u64,
     /// The places of the first ten of those, with the reasons.
     pub faults: Vec<String>,
+    /// With `follow`, the reasons for which rows fail at the moment. Those are left out until they are corrected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld: Vec<String>,
     /// The names in the query that no record has had so far. They are null, and may be misspelt.
     pub absent_fields: Vec<String>,
     /// The topics in which a transaction has stayed open. All records after its first one in a partition are left out.

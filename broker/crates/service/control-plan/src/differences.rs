@@ -211,7 +211,7 @@ fn inputs(attachment: &Attachment, broadcast: bool) -> Option<Value> {
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 24] = [
+const PARTS: [(&str, PartOf); 25] = [
     (".stage", |one| Some(one.stage.name().into())),
     (".owner", |one| Some(one.owner.as_ref()?.principal.as_str().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -234,6 +234,7 @@ const PARTS: [(&str, PartOf); 24] = [
     (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
     (".retract", |one| one.follow.as_ref()?.retracts.then_some(true.into())),
     (".late", |one| one.follow.as_ref()?.time.late_policy().map(Into::into)),
+    (".stream-time", |one| one.follow.as_ref()?.time.follows_clock.then(|| "clock".into())),
     (".idle-timeout", |one| match one.follow.as_ref()?.time.idle_timeout_ms? {
         TimeOptions::NEVER_MS => Some("never".into()),
         timeout => Some(format!("{timeout}ms").into()),

@@ -7,7 +7,7 @@ use millrace_config::component::{built_in, is_pushed, registered};
 use millrace_config::{Problem, Problems};
 use millrace_files::Located;
 use millrace_files::topic::{Component, PluginUse, TopicFile};
-use millrace_metadata::{Attachment, Follow, Image, Limits, Overrides, Plugin, PluginReference};
+use millrace_metadata::{Attachment, Follow, Image, Limits, MetadataVersion, Overrides, Plugin, PluginReference};
 use millrace_model::{Message, message};
 use millrace_secrets::withheld;
 
@@ -102,6 +102,11 @@ pub fn resolved(
     // Until all nodes know this option, late records are dropped without it.
     if let Some(follow) = attachment.follow.as_mut().filter(|_| !image.has_late_topics()) {
         follow.time.drops_late = false;
+    }
+    let follows_clock = attachment.follow.as_ref().is_some_and(|follow| follow.time.follows_clock);
+    if follows_clock && image.version() < MetadataVersion::V14 {
+        let reason = message!("a step that follows the broker's clock needs metadata version 14; raise the version");
+        return Err(plugin.component.place.problem(reason));
     }
     if millrace_secrets::is_query_step(&attachment.config) {
         return Ok((attachment, register));

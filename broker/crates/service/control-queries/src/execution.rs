@@ -59,6 +59,7 @@ impl Execution {
             outcome.map_err(|error| ControlError::Other { kind: ErrorKind::Refused, reason: Message::of(&error) })?;
         }
         self.progress.absent_fields = self.runner.absent_fields();
+        self.progress.withheld = self.runner.withheld().map(str::to_owned).collect();
         Ok(())
     }
 

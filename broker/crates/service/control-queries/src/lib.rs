@@ -129,6 +129,7 @@ impl SqlService {
         let topics = parsed.topics.clone();
         let sql = parsed.request.query.clone();
         let tables = parsed.tables();
+        let now = required(&self.clock)?.now();
         let options = RunnerOptions {
             functions: self.functions(caller, &image, &parsed).await?,
             caller: caller
@@ -140,8 +141,8 @@ impl SqlService {
             halts: parsed.request.on_fault == SqlFaultPolicy::Halt,
             // With this margin, the limit of the whole query applies first.
             state_bytes: self.records.budget().query_bytes / 4 * 5,
+            now,
         };
-        let now = required(&self.clock)?.now();
         let (planned, slot) = plugins.in_background(move |_| (parsed.plan(now), slot)).await.ok_or_else(panicked)?;
         let (plan, description, reads) = planned?;
         let has_state = plan.tasks.iter().flat_map(|task| &task.steps).any(|step| step.state.is_some());

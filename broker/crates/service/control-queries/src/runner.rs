@@ -13,7 +13,7 @@ use millrace_model::{Clock, own_words};
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugin_host::CancelToken;
 use millrace_plugins::sandbox::{Destination, Portion, Runner, Step, StepError, StepOutput};
-use millrace_plugins::{AttachmentError, Horizon, KeyedStore, RecordOrigin, TracedRecords};
+use millrace_plugins::{AttachmentError, Horizon, KeyedStore, RecordOrigin, TracedRecords, WithheldRows};
 pub use start::RunnerOptions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +21,8 @@ use time::TaskTime;
 
 /// The stream time after the last record. No sum of times overflows there.
 const END_OF_TIME: i64 = 1 << 60;
+/// Maximum number of withheld rows that become faults in one piece of work.
+const FAULTS_AT_ONCE: i64 = 1000;
 /// Maximum number of absent fields that are named.
 const NAMED_FIELDS: usize = 10;
 
@@ -86,6 +88,8 @@ pub struct PlanRunner {
     ended: usize,
     /// The position of the step that has halted, and its fault. Only later steps continue.
     halted: Option<(usize, (RecordOrigin, String))>,
+    /// The rows that fail, and that later records can still correct.
+    withheld: WithheldRows,
 }
 
 fn horizon_of(clock: Option<&dyn Clock>) -> Horizon {
@@ -150,6 +154,22 @@ impl PlanRunner {
         all.into_iter().take(NAMED_FIELDS).cloned().collect()
     }
 
+    /// Returns the reasons for which rows are withheld at the moment. Over stored records, such rows become faults instead.
+    pub fn withheld(&self) -> impl Iterator<Item = &str> {
+        self.withheld.iter().filter(|_| self.follows).map(|(reason, _)| reason)
+    }
+
+    /// Returns some of the withheld rows as faults, if the input has ended that could have corrected them.
+    fn final_faults(&mut self) -> Option<RunnerOutput> {
+        let (reason, rows) = self.withheld.iter().next().filter(|_| self.ended > self.phase)?;
+        let reason = reason.to_owned();
+        let rows = rows.min(FAULTS_AT_ONCE);
+        self.withheld.add(&reason, -rows);
+        let origin = RecordOrigin { topic: u32::MAX, partition: 0, offset: -1, time: 0 };
+        let faults = (0..rows).map(|_| (origin, reason.clone())).collect();
+        Some(RunnerOutput { faults, ..RunnerOutput::default() })
+    }
+
     /// Returns a sentence that names a faulty record.
     pub fn describe(&self, (origin, reason): &(RecordOrigin, String)) -> String {
         let RecordOrigin { topic, partition, offset, .. } = *origin;
@@ -170,13 +190,16 @@ impl PlanRunner {
         if let Some((_, fault)) = self.halted.take_if(|(halted, _)| busy <= Some(*halted)) {
             return Ok(Some(RunnerOutput { faults: vec![fault], ..RunnerOutput::default() }));
         }
-        let Some((at, until)) = busy.map(|at| (at, 0)).or_else(|| self.advance()) else { return Ok(None) };
+        let Some((at, until)) = busy.map(|at| (at, 0)).or_else(|| self.advance()) else {
+            return Ok(self.final_faults());
+        };
         let run = self.runner.run_step(at, until, cancel);
         let (Some(run), Some(step), Some(planned)) = (run, self.runner.steps.get(at), self.steps.get_mut(at)) else {
             return Ok(None);
         };
-        let StepOutput { mut results, refusals, late, .. } =
+        let StepOutput { mut results, refusals, late, withheld, .. } =
             run.output.map_err(|error| RunnerError::Stopped { step: planned.name.clone(), source: Box::new(error) })?;
+        self.withheld.apply(&withheld);
         for plugin in step.sandbox.plugins() {
             plugin
                 .field_reports()

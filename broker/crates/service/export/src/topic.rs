@@ -136,6 +136,7 @@ fn write_follow(file: &mut ExportedFile, follow: &Follow) {
     file.set("state", follow.state_bytes.map(exact_bytes));
     file.set("standby", follow.standby.then_some(true));
     file.set("late", follow.time.late_policy());
+    file.set("stream-time", follow.time.follows_clock.then_some("clock"));
     let timeout = |ms| if ms == TimeOptions::NEVER_MS { "never".to_owned() } else { exact_period(ms) };
     file.set("idle-timeout", follow.time.idle_timeout_ms.map(timeout));
     file.set("upstream-idle", follow.time.upstream_idle_ms.map(exact_period));

@@ -18,6 +18,7 @@
 //! late = "dead-letter"                 # in place of the automatic topic; or "drop"
 //! idle-timeout = "1m"                  # closes the windows of a partition without records; or "never"
 //! upstream-idle = "2s"                 # how long an upstream partition without records holds the time
+//! stream-time = "clock"                # the broker's clock instead of the times of the records
 //! retract = true                       # tombstones for the outputs that do not get a record
 //! rate = 1000                          # records per second and partition
 //! table = { topic = "customers", memory = "64MiB", history = "7d" }  # also at the other stages
@@ -36,7 +37,7 @@ pub use millrace_config::StateLimits;
 const KEYS: [&str; 10] =
     ["outputs", "routed-outputs", "repartition", "from", "name", "state", "keep", "rate", "standby", "retract"];
 /// Those that only aggregates have.
-const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
+const TIME_KEYS: [&str; 4] = ["stream-time", "late", "idle-timeout", "upstream-idle"];
 /// Those with which an aggregate reads an internal topic.
 const INPUT_KEYS: [&str; 3] = ["inputs", "broadcast", "partitions"];
 /// The most topics that an aggregate reads besides that of its file.
@@ -224,7 +225,15 @@ fn read_time(section: &Section<'_, '_>) -> TimeOptions {
     for key in TIME_KEYS.into_iter().filter(|key| section.has(key) && !section.has("state")) {
         section.complain(key, format!("{key} is about the stream time, so it is for plugins with state"));
     }
-    time_options(section)
+    let source = section.text("stream-time").map(|source| source.value);
+    if let Some(other) = source.as_deref().filter(|source| !["records", "clock"].contains(source)) {
+        section.complain("stream-time", format!("the stream time cannot follow {other:?}; write records or clock"));
+    }
+    let follows_clock = source.as_deref() == Some("clock");
+    if follows_clock && section.has("idle-timeout") {
+        section.complain("idle-timeout", "the clock advances the stream time anyway; remove this key");
+    }
+    TimeOptions { follows_clock, ..time_options(section) }
 }
 
 pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
@@ -245,6 +254,7 @@ pub(super) fn time_options(section: &Section<'_, '_>) -> TimeOptions {
         has_floor: false,
         feeds_floor: false,
         precedes_streams: false,
+        follows_clock: false,
         idle_timeout_ms,
         upstream_idle_ms: idle("upstream-idle"),
     }

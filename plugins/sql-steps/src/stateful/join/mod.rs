@@ -133,7 +133,14 @@ impl Joiner {
         context: &mut Context,
     ) -> Outcome<bool> {
         let joined = pair(side, row, other);
-        let holds = self.condition.holds(&joined)?;
+        let holds = match self.condition.holds(&joined) {
+            Err(reason) if context.step.before.withholds() => {
+                crate::withheld::note(&reason, weight);
+                // It is not known whether they are partners, so this pair gives neither row a result of its own.
+                return Ok(self.join.kind != JoinKind::Semi);
+            }
+            outcome => outcome?,
+        };
         if holds && !matches!(self.join.kind, JoinKind::Semi | JoinKind::Anti) {
             context.emit_times(joined, weight);
         }

@@ -223,6 +223,9 @@ impl QuerySession<'_> {
             let late = counted(progress.late, "late record");
             output.note(format!("warning: the result leaves out {late}; --grace lets windows wait longer"));
         }
+        for reason in progress.withheld.iter().filter(|reason| !self.known.withheld.contains(reason)) {
+            output.note(format!("warning: the result lacks rows until they can be computed: {}", printable(reason)));
+        }
         for topic in &progress.held_topics {
             output.note(format!(
                 "warning: the result leaves out the records after an open transaction in {topic}; \

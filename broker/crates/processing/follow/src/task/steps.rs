@@ -16,7 +16,7 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::record::Records;
 use millrace_model::{Batch, Compression, Offset, message};
 use millrace_partition::RecordOffsets;
-use millrace_plugins::{Processed, RecordOrigin, RecordOrigins, Stores};
+use millrace_plugins::{Processed, RecordOrigin, RecordOrigins, Stores, WithheldRows};
 use std::sync::Arc;
 
 /// Records on their way through a chain. They are numbered from 0.
@@ -147,6 +147,13 @@ impl Task {
         }
     }
 
+    /// Adds what a step has reported about withheld rows to the state of the chain, with which it is committed.
+    pub(super) fn count_withheld(&self, changes: &WithheldRows, work: &Work<'_>) {
+        if let Some(state) = work.stores.get(self.chain.main_at).and_then(|stores| stores.state.as_ref()) {
+            state.change_withheld_rows(changes);
+        }
+    }
+
     /// Reports a key that a step has changed before an aggregate. No fault policy applies, because the topic file is wrong.
     fn refuse_new_key(&self, step: &Step, record: Option<Offset>) -> FollowError {
         let name = &step.follow.name;
@@ -172,6 +179,7 @@ impl Task {
             if let Some(deferred) = processed.deferred.filter(|_| at > first) {
                 waiting.extend(passage.select(&passage.records, deferred)?.map(|rest| (at, rest)));
             }
+            self.count_withheld(&processed.withheld, work);
             let is_last = at + 1 == self.chain.steps.len();
             if !work.is_redrive {
                 let reader = if self.chain.main.has_state() { self.chain.main_at } else { 0 };

@@ -90,13 +90,15 @@ impl Task {
             }
             let first_end = stores.state.as_ref().and_then(KeyedStore::first_window_end);
             let woken = stage.wake(stores.clone(), until).await;
-            let Processed { batch, routes, unfit, .. } = woken.map_err(|it| work.timekeeper.fail(self, it.reason))?;
+            let Processed { batch, routes, unfit, withheld, .. } =
+                woken.map_err(|it| work.timekeeper.fail(self, it.reason))?;
             let applied = stage.refused_by_output(unfit, &self.context(RecordOffsets::None));
             applied.map_err(|halt| work.timekeeper.fail(self, halt.reason))?;
             if !stage.can_wake().await.map_err(stopped)? {
                 break;
             }
             has_called = true;
+            self.count_withheld(&withheld, work);
             let Some(results) = batch else { continue };
             work.timekeeper.note_woken(&results, first_end);
             let balance =

@@ -9,7 +9,7 @@ use millrace_model::Timestamp;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{NewRecord, Records};
 use millrace_partition::RecordRejection;
-use millrace_plugin_host::{Kind, RoutePartition};
+use millrace_plugin_host::{Kind, RoutePartition, WithheldRows};
 use std::collections::BTreeSet;
 
 /// A record that a plugin has refused or failed on, or whose result an output would refuse.
@@ -40,6 +40,8 @@ pub struct StepOutput {
     pub refusals: Vec<Refusal>,
     /// The number of late records.
     pub late: u64,
+    /// How the run has changed the numbers of withheld rows.
+    pub withheld: WithheldRows,
     /// For an author: the records that each plugin has got.
     pub given: Vec<TracedRecords>,
     /// The results as the next step gets them, if they differ.
@@ -65,6 +67,7 @@ impl Sandbox {
             late: processed.balances.iter().map(|balance| balance.late).sum(),
             given: processed.diagnosis.given.iter().map(traced).collect::<Result<_, _>>()?,
             passed_on: processed.passed_on.as_ref().map(traced).transpose()?,
+            withheld: processed.withheld.clone(),
             ..StepOutput::default()
         };
         self.add_results(&processed, trace_of, &mut output)?;

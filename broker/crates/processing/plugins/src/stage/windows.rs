@@ -67,18 +67,19 @@ pub(crate) fn wake(
     let clock = &pipeline.plugins.clock;
     let metrics = &state.metrics;
     let began = clock.monotonic_ns();
-    let Woken { mut emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
-        metrics.fault(fault.kind());
-        if state.is_for_author {
-            return halt(fault);
-        }
-        halt(message!("{} cannot close its windows or fire its timers: {fault}", attached.options().name))
-    })?;
+    let Woken { mut emitted, base_timestamp, calls, withheld } =
+        attached.wake(stores, until, cancel).map_err(|fault| {
+            metrics.fault(fault.kind());
+            if state.is_for_author {
+                return halt(fault);
+            }
+            halt(message!("{} cannot close its windows or fire its timers: {fault}", attached.options().name))
+        })?;
     metrics.calls.inc_by(calls);
     metrics.seconds.observe(Duration::from_nanos(clock.monotonic_ns().saturating_sub(began)));
     metrics.returned_bytes.inc_by(emitted.section().len() as u64);
     if emitted.count == 0 {
-        return Ok(Processed::default());
+        return Ok(Processed { withheld, ..Processed::default() });
     }
     // The results take the place of the record that the calls stand for.
     let mut original = BatchBuilder::new();
@@ -97,8 +98,8 @@ pub(crate) fn wake(
     };
     let unfit = unfit.into_iter().map(|it| RecordRejection { index: it.index, reason: it.reason }).collect();
     if section.is_empty() {
-        return Ok(Processed { unfit, ..Processed::default() });
+        return Ok(Processed { unfit, withheld, ..Processed::default() });
     }
     let results = rewrite::replace_records(original.build().map_err(halt)?.header(), section, Compression::None, None);
-    Ok(Processed { batch: Some(results.map_err(halt)?), routes, unfit, ..Processed::default() })
+    Ok(Processed { batch: Some(results.map_err(halt)?), routes, unfit, withheld, ..Processed::default() })
 }

@@ -9,7 +9,7 @@ use crate::exprs::{TRUE, untyped};
 use crate::syntax::{Call, CallPart, WINDOW_FUNCTIONS, refers_to};
 use crate::{Place, Signature, SqlError, Stage};
 use sql_expr::plan::{AggregateCall, RecordPart};
-use sql_expr::{Direction, Expr, Type, Value};
+use sql_expr::{Direction, Expr, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
@@ -83,11 +83,10 @@ impl<'a> Resolver<'_, 'a> {
         Ok(self.planner.columns.typed(id))
     }
 
-    /// Binds a function for the current time, which only an ad hoc query has.
+    /// Binds a function for the current time.
     fn now(&self, name: &str, ty: &Type) -> Result<Typed, String> {
-        let message = format!("{name} would give another result when a record is read again; use _timestamp");
-        let now = Value::TimestampTz(self.planner.request.settings.now.ok_or(message)?.saturating_mul(1000));
-        bind::cast(Typed::constant(now, Type::TimestampTz), ty, self.planner.zone())
+        let is_in_condition = matches!(self.clause, Clause::Where | Clause::Having | Clause::On);
+        bind::cast(self.planner.current_time(name, is_in_condition)?, ty, self.planner.zone())
     }
 
     fn processing_time(&mut self, span: Span) -> Result<Typed, String> {

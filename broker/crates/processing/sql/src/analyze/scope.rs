@@ -97,6 +97,7 @@ impl<'a> Planner<'a> {
     ) -> Result<Expr, SqlError> {
         let bound = bind::bind_as(expr, &Type::Boolean, &mut self.resolver(frame, clause))?.expr;
         self.count_size(bound.clone().conjuncts().len(), bound.size(), span_of(expr))?;
+        self.check_use_of_clock(&bound, span_of(expr))?;
         Ok(bound)
     }
 

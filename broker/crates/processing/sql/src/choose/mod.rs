@@ -15,15 +15,15 @@ mod sessions;
 mod sorted;
 mod time;
 
+use crate::clock_filters::choose_clock_filter;
 use crate::columns::{Id, Window, WindowKind};
-use crate::exprs::{compare, integer, without_functions};
+use crate::exprs::{compare, integer};
 use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
 pub(crate) use extreme::replace_joins_with_extremes;
-use millrace_model::IntoOrdered as _;
 use sql_expr::aggregate::AggregateFunction;
 use sql_expr::plan::{OverCall, SortKey};
-use sql_expr::{Comparison, Expr, Type, Value};
+use sql_expr::{Comparison, Expr, Type};
 use std::rc::Rc;
 
 /// Maximum number of rows that a top-N keeps for a key.
@@ -71,33 +71,7 @@ impl Planner<'_> {
             }
             node.ops.push(op);
         }
-        self.check_first_row(node);
         Ok(())
-    }
-
-    /// Warns if the operators fail for the row that an aggregate without keys has before its first input.
-    fn check_first_row(&mut self, node: &Node) {
-        let Core::Keyed(keyed) = &node.core else { return };
-        let KeyedKind::Aggregate(calls) = &keyed.kind else { return };
-        if !keyed.keys.is_empty() || self.reads_stored_records() {
-            return;
-        }
-        let mut row = calls.iter().map(|(id, it)| (*id, it.function.finish(&it.function.start()))).into_map();
-        for op in &node.ops {
-            let (Op::Compute(_, expr) | Op::Filter(expr)) = op else { return };
-            let mut expr = expr.clone();
-            expr.substitute(&mut |id| Expr::Constant(row.get(&id).cloned().unwrap_or_default()));
-            match (op, without_functions(expr).compile().and_then(|program| program.eval(&[]))) {
-                (Op::Compute(id, _), Ok(value)) => _ = row.insert(*id, value),
-                (_, Ok(Value::Boolean(true))) => {}
-                // A filter drops the row, so no later operator can fail for it.
-                (_, Ok(_)) => return,
-                (_, Err(error)) => {
-                    let advice = "add HAVING count(*) > 0, or use nullif";
-                    return self.warn(keyed.span, format!("the result for no rows is a fault ({error}); {advice}"));
-                }
-            }
-        }
     }
 
     fn choose_keyed(&mut self, mut keyed: Keyed) -> Result<Node, SqlError> {
@@ -117,6 +91,7 @@ impl Planner<'_> {
                 return self.choose_sorted(keyed, (order, calls, limit), reason);
             }
             KeyedKind::Sessions(window, _) => return self.choose_sessions(keyed, &window),
+            KeyedKind::ClockFilter(condition, _) => return Ok(choose_clock_filter(keyed, &condition)),
             KeyedKind::Sequence { .. }
             | KeyedKind::Extreme(_)
             | KeyedKind::Collect

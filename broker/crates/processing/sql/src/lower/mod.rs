@@ -13,10 +13,11 @@ mod state_id;
 mod stateful;
 mod steps;
 mod table;
+mod withholding;
 
 use crate::columns::{Columns, Id};
 use crate::tree::{Call, Core, LookUp, Node, Op, Scan};
-use crate::{Request, SqlError, StepRows, StepState, Task, TaskInput, TaskOutput};
+use crate::{Place, Request, SqlError, StepRows, StepState, Task, TaskInput, TaskOutput};
 use millrace_model::IntoOrdered as _;
 pub(crate) use operators::{output_columns, part_columns};
 use shared::Sharing;
@@ -105,6 +106,9 @@ pub(crate) fn tasks(
         let mut lowering = Lowering { request, columns, tasks, counts, tables, keys_may_repeat, keeps_order, sharing };
         for task in lowering.lower_node(node.clone(), &sink.columns, false)? {
             lowering.finish(task, sink, TaskOutput::Results)?;
+        }
+        if !request.settings.rejects_updated_rows {
+            withholding::mark(&mut lowering.tasks, *request.place == Place::AdHoc { follows: false });
         }
         Ok::<_, SqlError>(lowering)
     };

@@ -5,8 +5,9 @@ use super::held::{can_recede, without_waiting};
 use super::operators::{condition, lost_column, position, replace_by_positions};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::analyze::over_columns;
+use crate::clock_filters::with_clock_at;
 use crate::columns::{Id, Window};
-use crate::exprs::used_columns;
+use crate::exprs::{columns_mut, used_columns};
 use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, Request, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
 use sql_expr::aggregate::AggregateFunction;
@@ -195,12 +196,18 @@ impl Lowering<'_> {
                 let content = if can_recede(keyed, self.columns) { "all rows" } else { "those rows" };
                 ("extreme", format!("keeps the rows with the {extreme} {value} of {each}"), content)
             }
+            KeyedKind::ClockFilter(condition, _) => {
+                let compared = self.columns.names(&used_columns(condition));
+                let phrase = if compared.is_empty() { String::new() } else { format!(" and {compared}") };
+                ("clock", format!("filters by the clock{phrase}"), "the rows that are yet to enter or to leave")
+            }
             KeyedKind::Collect => ("collect", format!("fills a table for {each}"), "all rows of the table"),
             KeyedKind::Upsert => ("upsert", format!("keeps one result for {each}"), "all results"),
             KeyedKind::Remember(_) => ("remember", format!("keeps what was looked up for {each}"), "all results"),
             KeyedKind::Identify(_) => ("identify", "gives each result a key".to_owned(), "a count for each result"),
         };
         let bound = match (&keyed.kind, window) {
+            (KeyedKind::ClockFilter(..), _) => StateBound::Clock,
             _ if keyed.clock.is_some() && self.request.corrects() => StateBound::Floor,
             (KeyedKind::Sessions(..), _) if keyed.clock.is_none() => StateBound::Size,
             (KeyedKind::Sessions(window, _), _) => StateBound::Window(window.description.clone()),
@@ -368,6 +375,10 @@ fn arguments(kind: &mut KeyedKind) -> Vec<&mut Id> {
             of_calls.chain(order.iter_mut().map(|key| &mut key.column)).chain(tie_breakers).chain(timestamp).collect()
         }
         KeyedKind::Extreme(order) => vec![&mut order.column],
+        KeyedKind::ClockFilter(condition, comparisons) => {
+            let values = comparisons.iter_mut().map(|comparison| &mut comparison.value);
+            values.chain([condition]).flat_map(columns_mut).collect()
+        }
         KeyedKind::Remember(inputs) => inputs.iter_mut().collect(),
         KeyedKind::Sessions(_, None) | KeyedKind::Collect | KeyedKind::Upsert | KeyedKind::Identify(_) => Vec::new(),
     }
@@ -446,6 +457,10 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
         }),
         KeyedKind::Extreme(order) => {
             Stateful::Extreme(plan::Extreme { keys, order, window_end: time.ok_or_else(lost_column)? })
+        }
+        KeyedKind::ClockFilter(condition, comparisons) => {
+            let condition = with_clock_at(row.len(), condition);
+            Stateful::ClockFilter(plan::ClockFilter { condition, comparisons, retracts })
         }
         KeyedKind::Collect => Stateful::Collect { keys },
         KeyedKind::Upsert => Stateful::Upsert { keys },

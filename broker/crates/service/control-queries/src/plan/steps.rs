@@ -92,6 +92,11 @@ pub fn step_plugin(file: &TopicFile, query: &PluginUse, step: &Step) -> PluginUs
         state: options.state.clone().filter(|_| step.state.is_some()),
         standby: options.standby && step.state.is_some(),
         time: match &step.state {
+            Some(StepState { bound: StateBound::Clock, .. }) => TimeOptions {
+                follows_clock: true,
+                upstream_idle_ms: options.time.upstream_idle_ms,
+                ..TimeOptions::default()
+            },
             Some(StepState { bound: StateBound::Floor, .. }) => {
                 TimeOptions { has_floor: true, idle_timeout_ms: None, ..options.time }
             }
@@ -130,6 +135,7 @@ pub fn describe_steps(plan: &Plan) -> Vec<QueryStep> {
             exact_period(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX))
         ),
         StateBound::Floor => format!("{content}; the earliest are freed when the state is full"),
+        StateBound::Clock => format!("{content}; bounded by the clock"),
         StateBound::Empty => "empty".to_owned(),
         StateBound::Size => format!("{content}; bounded only by the limit on its size"),
     };

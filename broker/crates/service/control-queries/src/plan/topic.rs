@@ -57,6 +57,7 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
     let formats = TopicSchemas::of(name, &file.configs());
     let mut planner = planner(file, query, around.sources)?;
     planner.other_topics = around.other_topics;
+    planner.settings.rejects_updated_rows = around.version < MetadataVersion::V14;
     let mut planned = planner.plan(&Place::Topic)?;
     let has_typed_source = planner.sources.values().any(|source| source.is_typed);
     let is_typed = match formats.value.is_declared {

@@ -4,11 +4,11 @@ use super::time::TaskTime;
 use super::{PlanInput, PlanRunner, PlannedStep, RunnerError};
 use crate::plan::step_config;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Limits, LookupTable, PluginReference, Stage};
-use millrace_model::Clock;
+use millrace_model::{Clock, Timestamp};
 use millrace_plugin_host::CallerIdentity;
 use millrace_plugins::sandbox::{self, Destination, Purpose, Runner};
 use millrace_plugins::{KeyedStore, Plugins, SANDBOX_MEMORY};
-use millrace_sql::{Plan, Program, Step, Task, TaskInput, TaskOutput};
+use millrace_sql::{Plan, Program, StateBound, Step, StepState, Task, TaskInput, TaskOutput};
 use sql_expr::plan::Operator;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub struct RunnerOptions {
     pub halts: bool,
     /// Maximum number of bytes of each state.
     pub state_bytes: u64,
+    /// The time for the conditions on the clock in the query of a topic. It does not advance.
+    pub now: Timestamp,
 }
 
 impl PlanRunner {
@@ -75,33 +77,23 @@ impl PlanRunner {
                 running.is_observed = options.follows && sets_time(step);
                 running.caller.clone_from(&options.caller);
                 running.is_paused = phase > 0;
-                running.states.extend(step.state.as_ref().map(|_| (0, new_state(options))));
+                running.states.extend(step.state.as_ref().map(|state| (0, new_state(state, options))));
                 runner.steps.push(running);
                 steps.push(PlannedStep { name, task: position, phase, absent_fields: Vec::new() });
             }
         }
         let tables = tables.into_values().collect();
         let RunnerOptions { follows, clock, halts, caller, .. } = options.clone();
-        Ok(Self {
-            runner,
-            steps,
-            caller,
-            tasks,
-            inputs,
-            tables,
-            clock,
-            follows,
-            halts,
-            phase: 0,
-            ended: 0,
-            halted: None,
-        })
+        Ok(Self { runner, steps, caller, tasks, inputs, tables, clock, follows, halts, ..Self::default() })
     }
 }
 
-fn new_state(options: &RunnerOptions) -> KeyedStore {
+fn new_state(planned: &StepState, options: &RunnerOptions) -> KeyedStore {
     let state = KeyedStore::new(options.state_bytes);
     state.hold_time(true);
+    if planned.bound == StateBound::Clock {
+        state.follow_clock(options.now.get());
+    }
     // An aggregate without keys has a row even if it gets no record.
     state.request_wake();
     state

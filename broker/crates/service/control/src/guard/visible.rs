@@ -16,11 +16,12 @@ use millrace_secrets::HIDDEN;
 pub const WITHHELD: &str = "(hidden, because it can show records that the caller may not read)";
 
 /// The problems whose causes can quote records.
-const QUOTING: [Code; 6] = [
+const QUOTING: [Code; 7] = [
     Code::PluginHalted,
     Code::TaskFailed,
     Code::BytesWaiting,
     Code::FieldNotFound,
+    Code::RowsWithheld,
     Code::LettersWaiting,
     Code::WritesStalled,
 ];

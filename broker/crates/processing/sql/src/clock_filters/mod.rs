@@ -1,0 +1,195 @@
+//! Conditions on the broker's clock in the query of a topic, such as `WHERE day > current_date - 30`.
+//!
+//! While the tree is built, such a condition is an ordinary filter, and moves towards the scans as others do. It then
+//! becomes an operator with state, which keeps each row for as long as the clock can still admit or retract it.
+
+mod comparisons;
+
+use crate::bind::{Tags, Typed};
+use crate::columns::{Columns, Id};
+use crate::exprs::{comparison, untyped, used_columns};
+use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, Traits, preserves_right};
+use crate::{Place, Planner, SqlError};
+use comparisons::uses_clock;
+pub(crate) use comparisons::with_clock_at;
+use sql_expr::plan::JoinKind;
+use sql_expr::{Comparison, Expr, Operation, Type};
+use sqlparser::tokenizer::Span;
+
+/// What the query of a topic can do with the clock. It follows a name for that.
+const FORMS: &str = "can only be compared with a value of the row in WHERE, HAVING or ON, as in `day > current_date - 30`, \
+                     `at + INTERVAL '1' HOUR > now()` or `at >= date_trunc('month', now())`";
+
+fn refusal(span: Span) -> SqlError {
+    SqlError::at(span, format!("in the query of a topic, the current time {FORMS}"))
+}
+
+impl Planner<'_> {
+    /// Returns the time for the function `name`, which is in `WHERE`, `HAVING` or `ON` if `is_in_condition`.
+    pub(crate) fn current_time(&self, name: &str, is_in_condition: bool) -> Result<Typed, String> {
+        let expr = match (self.request.settings.now, self.request.place) {
+            (Some(now), _) => Expr::Constant(sql_expr::Value::TimestampTz(now.saturating_mul(1000))),
+            (None, Place::Topic) if is_in_condition => Expr::Call(Operation::Now, Vec::new()),
+            (None, Place::Topic) => {
+                return Err(format!("in the query of a topic, {name} {FORMS}; the time of a record is _timestamp"));
+            }
+            (None, _) => {
+                return Err(format!("{name} would give another result when a record is read again; use _timestamp"));
+            }
+        };
+        Ok(Typed { expr, ty: Type::TimestampTz, tags: Tags::new() })
+    }
+
+    /// Refuses a written condition that uses the clock in a way which no step can follow.
+    pub(crate) fn check_use_of_clock(&mut self, condition: &Expr, span: Span) -> Result<(), SqlError> {
+        if uses_clock(condition) {
+            self.clock_comparisons(condition).ok_or_else(|| refusal(span))?;
+            self.clock_span = span;
+        }
+        Ok(())
+    }
+
+    /// Replaces the conditions on the clock by operators. It comes before [`Self::choose`].
+    pub(crate) fn place_clock_filters(&mut self, node: &mut Node) -> Result<(), SqlError> {
+        postpone(node, &self.columns)?;
+        self.add_operators(node)
+    }
+
+    fn add_operators(&mut self, node: &mut Node) -> Result<(), SqlError> {
+        for input in inputs(&mut node.core) {
+            self.add_operators(input)?;
+        }
+        let mut ops = std::mem::take(&mut node.ops).into_iter().peekable();
+        while let Some(op) = ops.next() {
+            let mut conditions = match op {
+                Op::Filter(condition) if uses_clock(&condition) => vec![condition],
+                Op::Compute(_, value) | Op::Unnest { array: value, .. } if uses_clock(&value) => {
+                    return Err(refusal(self.clock_span));
+                }
+                other => {
+                    node.ops.push(other);
+                    continue;
+                }
+            };
+            // The next filters share the operator, or come before it. One that can fail must stay behind its guards.
+            let can_move = |op: &Op| matches!(op, Op::Filter(next) if uses_clock(next) || !next.can_fail());
+            while let Some(Op::Filter(next)) = ops.next_if(can_move) {
+                if uses_clock(&next) {
+                    conditions.push(next);
+                } else {
+                    node.ops.push(Op::Filter(next));
+                }
+            }
+            conditions.iter_mut().for_each(|condition| compute_compared_value(node, condition, &mut self.columns));
+            let condition = Expr::and(conditions);
+            let comparisons = self.clock_comparisons(&condition).ok_or_else(|| refusal(self.clock_span))?;
+            node.add_keyed(Vec::new(), KeyedKind::ClockFilter(condition, comparisons), self.clock_span);
+        }
+        Ok(())
+    }
+}
+
+/// Gives a filter on the clock its keys, which only divide its rows, and returns it with its traits.
+pub(crate) fn choose_clock_filter(mut keyed: Keyed, condition: &Expr) -> Node {
+    let traits = Traits { retracts: true, record_key: None, ..keyed.input.traits.clone() };
+    // The changes of a unique key must stay in their order.
+    keyed.keys = traits.unique_key.clone().unwrap_or_else(|| used_columns(condition));
+    Node { traits, ..Node::new(Core::Keyed(Box::new(keyed))) }
+}
+
+fn inputs(core: &mut Core) -> Vec<&mut Node> {
+    match core {
+        Core::Scan(_) => Vec::new(),
+        Core::Union(_, branches) => branches.iter_mut().collect(),
+        Core::Keyed(keyed) => vec![&mut keyed.input],
+        Core::Join(join) => vec![&mut join.left, &mut join.right],
+    }
+}
+
+/// Computes the side of a comparison that has no clock before the operator, where a fault names its record and its field.
+fn compute_compared_value(input: &mut Node, condition: &mut Expr, columns: &mut Columns) {
+    let Expr::Call(Operation::Compare(_), sides) = condition else { return };
+    for side in sides.iter_mut().filter(|side| !uses_clock(side) && side.as_constant().is_none()) {
+        *side = Expr::Column(input.compute(untyped(side.clone()), None, columns));
+    }
+}
+
+/// Moves conditions on the clock behind the operators that work better without retractions.
+fn postpone(node: &mut Node, columns: &Columns) -> Result<(), SqlError> {
+    for input in inputs(&mut node.core) {
+        postpone(input, columns)?;
+    }
+    let moved = match &mut node.core {
+        Core::Keyed(keyed) if matches!(keyed.kind, KeyedKind::Aggregate(_)) => take_conditions_on_keys(keyed),
+        Core::Join(join) => take_from_join(join, columns)?,
+        Core::Scan(_) | Core::Union(..) | Core::Keyed(_) => Vec::new(),
+    };
+    node.ops.splice(..0, moved);
+    Ok(())
+}
+
+/// Takes the conditions that hold for whole groups. After the aggregate, they keep one row for each group.
+fn take_conditions_on_keys(aggregate: &mut Keyed) -> Vec<Op> {
+    let Keyed { input, keys, .. } = aggregate;
+    let mut computed_keys = Vec::new();
+    for op in &input.ops {
+        if let Op::Compute(id, value) = op
+            && keys.contains(id)
+            && value.as_constant().is_none()
+        {
+            computed_keys.push((*id, value.clone()));
+        }
+    }
+    let mut taken = Vec::new();
+    input.ops.retain(|op| {
+        let Op::Filter(condition) = op else { return true };
+        let condition = with_columns(condition, &computed_keys);
+        // An aggregate without keys has a row even if its input has none.
+        let moves = uses_clock(&condition) && !keys.is_empty();
+        let moves = moves && used_columns(&condition).iter().all(|id| keys.contains(id));
+        taken.extend(moves.then_some(Op::Filter(condition)));
+        !moves
+    });
+    taken
+}
+
+/// Returns an expression that reads these columns in place of their values.
+fn with_columns(expr: &Expr, computed: &[(Id, Expr)]) -> Expr {
+    match (computed.iter().find(|(_, value)| value == expr), expr) {
+        (Some((id, _)), _) => Expr::Column(*id),
+        (None, Expr::Call(operation, operands)) => {
+            Expr::Call(operation.clone(), operands.iter().map(|operand| with_columns(operand, computed)).collect())
+        }
+        (None, _) => expr.clone(),
+    }
+}
+
+/// Takes the conditions on the clock from a join. It also takes those of its sides, if it needs rows without retractions.
+fn take_from_join(join: &mut Join, columns: &Columns) -> Result<Vec<Op>, SqlError> {
+    let own = Vec::from_iter(join.conditions.extract_if(.., |condition| uses_clock(condition)));
+    if !own.is_empty() && join.kind != JoinKind::Inner {
+        let message = "the condition of an outer join or of EXISTS cannot use the current time in this way. It can compare \
+                       that with a value of the side whose rows need a partner to count; or move it to WHERE";
+        return Err(SqlError::at(join.span, message));
+    }
+    let compares_sides = |condition: &Expr| {
+        comparison(condition).is_some_and(|(_, how, _)| !matches!(how, Comparison::Equal | Comparison::NotEqual))
+            && !join.left.covers(condition, columns)
+            && !join.right.covers(condition, columns)
+    };
+    let has_streams = join.left.scans().is_some() && join.right.scans().is_some();
+    let may_have_interval = has_streams && join.conditions.iter().any(compares_sides);
+    let mut taken = Vec::new();
+    if may_have_interval || !matches!(join.method, Method::Regular) {
+        let is_on_clock = |op: &mut Op| matches!(op, Op::Filter(condition) if uses_clock(condition));
+        if !preserves_right(join.kind) {
+            taken.extend(join.left.ops.extract_if(.., is_on_clock));
+        }
+        // A version that a filter drops does not replace the one before it.
+        if matches!(join.kind, JoinKind::Inner | JoinKind::Right) && !matches!(join.method, Method::Temporal { .. }) {
+            taken.extend(join.right.ops.extract_if(.., is_on_clock));
+        }
+    }
+    taken.extend(own.into_iter().map(Op::Filter));
+    Ok(taken)
+}
