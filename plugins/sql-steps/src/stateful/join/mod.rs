@@ -63,7 +63,7 @@ impl StatefulOperator for Joiner {
     fn process(&self, record: &Record, delta: Delta, context: &mut Context) -> Outcome {
         let (side, timestamp) = (usize::from(delta.port), record.timestamp());
         let Some(interval) = &self.join.interval else {
-            if self.is_behind_floor(side, &mut delta.changes.iter(), context) {
+            if self.is_behind_floor(side, &delta.changes, context) {
                 context.note_row(false);
                 return Ok(());
             }

@@ -10,6 +10,7 @@
 //! With [bounds on time](super::times), a `TIME` precedes each `ROW`.
 //!
 //! One row can have more partners than a call can handle. It then continues in calls without records, and later rows wait behind it.
+//! The floor does not rise meanwhile.
 
 use super::times::Places;
 use super::{Joiner, NEVER, Stored, entry_name, pair};
@@ -25,9 +26,6 @@ const BUNDLE: &[u8] = &[u8::MAX; 2];
 const MOST_ROWS: usize = 50;
 /// So many bytes of a pair are as much work for a call as a further row.
 const BYTES_PER_ROW: usize = 4 << 10;
-/// The record of such a job is committed, so it cannot become a late one.
-const OVERTAKEN: &str = "the state was full, and has freed the partners of a row while that was being joined; raise \
-                         `state`, and reset the query";
 
 impl Stored {
     /// Returns an entry that has a row.
@@ -115,9 +113,6 @@ impl Joiner {
     pub(super) fn continue_job(&self, context: &mut Context) -> Outcome {
         let Some((name, value)) = first_job(context) else { return Ok(()) };
         let mut job = Job::read(&value)?;
-        if self.is_behind_floor(job.side, &mut job.changes.iter().map(|(change, _)| change), context) {
-            return Err(OVERTAKEN.to_owned());
-        }
         if self.advance(&mut job, context)? {
             context.state.delete(name)
         } else {

@@ -57,17 +57,12 @@ impl Joiner {
     }
 
     /// Returns true if one of the changes may need rows that are freed.
-    pub(super) fn is_behind_floor(
-        &self,
-        side: usize,
-        changes: &mut dyn Iterator<Item = &RowChange>,
-        context: &Context,
-    ) -> bool {
+    pub(super) fn is_behind_floor(&self, side: usize, changes: &[RowChange], context: &Context) -> bool {
         if !self.has_floor() {
             return false;
         }
         let can_match = |change: &&RowChange| !change.row[..self.join.keys].iter().any(Value::is_null);
-        let earliest = changes.filter(can_match).filter_map(|change| self.time(side, &change.row)).min();
+        let earliest = changes.iter().filter(can_match).filter_map(|change| self.time(side, &change.row)).min();
         earliest.is_some_and(|time| time + context.step.grace < context.floor())
     }
 
