@@ -30,7 +30,7 @@ const OUTDATED: u8 = b'q';
 /// The end of a version that nothing has replaced.
 const NEVER: i64 = i64::MAX;
 /// Asks for a call that a backlog of records can put off.
-const WHEN_THERE_IS_TIME: i64 = i64::MIN;
+const AFTER_BACKLOG: i64 = i64::MIN;
 /// A version that covers more left rows leaves them to a call without records. Each version of a backlog would otherwise
 /// correct all later rows.
 const MAX_CORRECTED_AT_ONCE: usize = 16;
@@ -182,7 +182,7 @@ impl AsOfJoiner {
         let found = Vec::from_iter(context.state.scan(&start, Some(&end)).take(MAX_CORRECTED_AT_ONCE + 1));
         if found.len() > MAX_CORRECTED_AT_ONCE {
             context.state.put(task, start);
-            context.state.wake_at(WHEN_THERE_IS_TIME);
+            context.state.wake_at(AFTER_BACKLOG);
             return Ok(());
         }
         found.iter().try_for_each(|(name, stored)| self.correct(name, stored, end.len(), context))
@@ -221,7 +221,7 @@ impl StatefulOperator for AsOfJoiner {
             }
             if let Some(next) = next {
                 context.state.put(task, next);
-                context.state.wake_at(WHEN_THERE_IS_TIME);
+                context.state.wake_at(AFTER_BACKLOG);
                 break;
             }
             context.state.delete(task);
