@@ -14,11 +14,11 @@
 
 use super::calls::{self, PeerResults};
 use super::{BYTES_PER_ROW, Stale, Sweeper, following, read_part, write_part};
-use crate::Outcome;
 use crate::input::Delta;
-use crate::rows::{self, FAILED, FOREIGN, Row};
+use crate::rows::{self, FOREIGN, Row};
 use crate::stateful::entries::{self, MEMBER};
 use crate::stateful::{Context, ROWS_PER_CALL, StatefulOperator};
+use crate::{Outcome, withheld};
 use millrace::Record;
 use sql_expr::plan::{Bound, Frame, OverCall, Sequence};
 use sql_expr::{Value, codec};
@@ -26,6 +26,9 @@ use std::collections::VecDeque;
 
 const ROW: u8 = 0;
 const END: u8 = 1;
+
+/// What a row has in place of its results if it has failed, followed by the reason. No row has this many columns.
+const FAILED: &[u8] = &[u8::MAX; 2];
 
 /// The most rows that a record corrects itself because they look back to its rows.
 const MAX_LOOK_BACK: usize = 32;
@@ -108,7 +111,11 @@ impl Entry {
     }
 
     fn retract(&self, context: &mut Context) -> Outcome {
-        if !self.written.is_empty() && self.written != [FAILED] {
+        if let Some(reason) = self.written.strip_prefix(FAILED) {
+            if context.step.before.withholds() {
+                withheld::note(&String::from_utf8_lossy(reason), -1);
+            }
+        } else if !self.written.is_empty() {
             let results = rows::read_row(&mut &*self.written)?;
             context.emit([&self.row[..], &results].concat(), false);
         }
@@ -329,7 +336,10 @@ impl<'a> KeyRows<'a> {
 
     /// Writes the results of a row in place of its earlier ones. Returns false if they are the same.
     fn write(&self, entry: &mut Entry, results: Outcome<Row>, context: &mut Context) -> Outcome<bool> {
-        let written = results.as_ref().map_or_else(|_| vec![FAILED], |results| rows::row_bytes(results));
+        let written = match &results {
+            Ok(results) => rows::row_bytes(results),
+            Err(reason) => [FAILED, reason.as_bytes()].concat(),
+        };
         if written == entry.written {
             return Ok(false);
         }
@@ -339,6 +349,10 @@ impl<'a> KeyRows<'a> {
         match results {
             Ok(results) => {
                 context.emit([&entry.row[..], &results].concat(), true);
+                context.flush(timestamp)?;
+            }
+            Err(reason) if context.step.before.withholds() => {
+                withheld::note(&reason, 1);
                 context.flush(timestamp)?;
             }
             Err(reason) => {

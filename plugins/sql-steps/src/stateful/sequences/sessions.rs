@@ -8,12 +8,12 @@
 //! behind the floor itself.
 
 use super::session_rows;
-use crate::Outcome;
 use crate::input::Delta;
 use crate::rows::{self, Row, RowChange, number_bytes, read_number};
 use crate::stateful::aggregate::argument;
 use crate::stateful::entries::{self, MEMBER};
 use crate::stateful::{Context, StatefulOperator};
+use crate::{Outcome, withheld};
 use millrace::Record;
 use sql_expr::aggregate::Accumulator;
 use sql_expr::plan::{AggregateCall, UpdatedSessions};
@@ -24,6 +24,9 @@ const MAX_BYTES: usize = 8000 << 10;
 
 impl StatefulOperator for UpdatedSessions {
     fn process(&self, _: &Record, mut delta: Delta, context: &mut Context) -> Outcome {
+        if context.step.before.withholds() {
+            withheld::remove_faulty(&mut delta.changes, &|row| rows::micros(&row[self.time]).map(drop));
+        }
         super::drop_late(&mut delta.changes, context, &|row, context| {
             let held = rows::micros(&row[self.time]).ok().and_then(|time| hold_time(self, time, context));
             held.is_some_and(|held| held < context.floor())
