@@ -15,9 +15,8 @@ mod sessions;
 mod sorted;
 mod time;
 
-use crate::clock_filters::choose_clock_filter;
 use crate::columns::{Id, Window, WindowKind};
-use crate::exprs::{compare, integer};
+use crate::exprs::{compare, integer, used_columns};
 use crate::tree::{Core, Keyed, KeyedKind, Node, Op, Traits};
 use crate::{Planner, SqlError, bind};
 pub(crate) use extreme::replace_joins_with_extremes;
@@ -91,7 +90,7 @@ impl Planner<'_> {
                 return self.choose_sorted(keyed, (order, calls, limit), reason);
             }
             KeyedKind::Sessions(window, _) => return self.choose_sessions(keyed, &window),
-            KeyedKind::ClockFilter(condition, _) => return Ok(choose_clock_filter(keyed, &condition)),
+            KeyedKind::ClockFilter(condition, _) => return Ok(self.choose_clock_filter(keyed, &condition)),
             KeyedKind::Sequence { .. }
             | KeyedKind::Extreme(_)
             | KeyedKind::Collect
@@ -100,6 +99,18 @@ impl Planner<'_> {
             | KeyedKind::Identify(_) => {}
         }
         Ok(with_traits(keyed.input.traits.clone(), keyed))
+    }
+
+    /// Gives a filter on the broker's clock its keys, which only divide its rows among the partitions.
+    fn choose_clock_filter(&mut self, mut keyed: Keyed, condition: &Expr) -> Node {
+        // The changes of a unique key must stay in their order.
+        keyed.keys = keyed.input.traits.unique_key.clone().unwrap_or_else(|| used_columns(condition));
+        if !keyed.input.traits.retracts {
+            // Each of these rows comes once, so its retraction follows it in any partition.
+            self.identify_rows(&mut keyed.input);
+            keyed.input.traits.is_racy = false;
+        }
+        with_traits(Traits { retracts: true, record_key: None, ..keyed.input.traits.clone() }, keyed)
     }
 
     /// Gives the operator the end of a window as its clock, if its keys have one.

@@ -8,7 +8,7 @@ mod comparisons;
 use crate::bind::{Tags, Typed};
 use crate::columns::{Columns, Id};
 use crate::exprs::{comparison, untyped, used_columns};
-use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, Traits, preserves_right};
+use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, preserves_right};
 use crate::{Place, Planner, SqlError};
 use comparisons::uses_clock;
 pub(crate) use comparisons::with_clock_at;
@@ -87,14 +87,6 @@ impl Planner<'_> {
         }
         Ok(())
     }
-}
-
-/// Gives a filter on the clock its keys, which only divide its rows, and returns it with its traits.
-pub(crate) fn choose_clock_filter(mut keyed: Keyed, condition: &Expr) -> Node {
-    let traits = Traits { retracts: true, record_key: None, ..keyed.input.traits.clone() };
-    // The changes of a unique key must stay in their order.
-    keyed.keys = traits.unique_key.clone().unwrap_or_else(|| used_columns(condition));
-    Node { traits, ..Node::new(Core::Keyed(Box::new(keyed))) }
 }
 
 fn inputs(core: &mut Core) -> Vec<&mut Node> {
