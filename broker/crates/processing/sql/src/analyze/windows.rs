@@ -247,7 +247,7 @@ impl<'a> Planner<'a> {
         if self.dialect == Dialect::Flink {
             return Ok((
                 time,
-                layout.and_then(|layout| layout.as_in_flink(&call.function, &lengths, zone)).at(call.span)?,
+                layout.and_then(|layout| layout.moved_for_flink(&call.function, &lengths, zone)).at(call.span)?,
             ));
         }
         Ok((time, layout.at(call.span)?))
@@ -306,7 +306,7 @@ impl Layout {
     }
 
     /// Moves the windows to where Flink has them. It counts all from 1970 in the local time of the zone.
-    fn as_in_flink(self, function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
+    fn moved_for_flink(self, function: &str, lengths: &[Interval], zone: Option<&str>) -> Result<Self, String> {
         let refusal = |difference: &str| {
             let advice = "cast the time to TIMESTAMP in a subquery, or write the window without the forms of Flink";
             Err(format!("the query is in the dialect of Flink, where {difference}, which is not supported; {advice}"))
