@@ -118,7 +118,8 @@ fn the_clock_admits_and_retracts_the_rows_of_queries_also_after_a_downtime() {
         for ((topic, _), sum) in queries.iter().zip(sums) {
             // The words of a command are divided at spaces.
             let command = format!("sql SELECT\tsum(n)::int\tAS\tn\tFROM\t{topic} --json");
-            until(|| run(sandbox.http(), &command).1, |rows| rows.trim() == json!({"n": sum}).to_string());
+            let expected = json!({"n": sum}).to_string();
+            until(|| run(sandbox.http(), &command).1, |rows| rows.trim() == expected);
         }
     };
     expect_sums([json!(6), json!(14), json!(15)]);

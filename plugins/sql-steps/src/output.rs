@@ -83,7 +83,7 @@ pub enum Writer {
     Table,
     /// The scan writes them itself.
     Versions,
-    Results(ResultWriter),
+    Results(Box<ResultWriter>),
 }
 
 impl Writer {
@@ -93,7 +93,7 @@ impl Writer {
             Output::Call { arguments, guard, .. } => Self::Call { arguments, guard },
             Output::Table => Self::Table,
             Output::Versions => Self::Versions,
-            Output::Results(results) => Self::Results(ResultWriter::new(results)),
+            Output::Results(results) => Self::Results(Box::new(ResultWriter::new(results))),
         }
     }
 
