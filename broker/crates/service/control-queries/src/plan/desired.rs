@@ -8,7 +8,6 @@ use millrace_config::builtin::Builtin;
 use millrace_control_plan::{Desired, DesiredQuery, QueryReport, resolved};
 use millrace_metadata::{ContentHash, Image, Query, QueryInput, QueryOutput, QueryStep, QueryTask, StartAt, StepInput};
 use millrace_sql::{Plan, Program, Step, StepRows, Task, TaskInput, TaskOutput};
-use serde_json::json;
 use sql_expr::plan::{Operator, Output, Stateful};
 
 /// Adds the query that defines the topic, and the attached ones, whose steps its file already has.
