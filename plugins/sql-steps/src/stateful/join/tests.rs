@@ -182,7 +182,7 @@ fn an_interval_join_has_the_batch_result_of_all_records_that_are_not_behind_the_
     for seed in 0..240 {
         let mut random = Random(seed);
         let kind = KINDS[seed as usize % 6];
-        let limit = [UNLIMITED, 25][seed as usize / 6 % 2];
+        let limit = [UNLIMITED, 16][seed as usize / 6 % 2];
         let lower = random.below(40) - 25;
         let upper = lower + random.below(30);
         let mut run = Run::new(&join(kind, [Some(1); 2], Some([lower, upper])), limit);
