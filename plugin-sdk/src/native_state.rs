@@ -40,6 +40,8 @@ struct Store {
     /// The stream time, or the timestamp of the current record if that is later.
     record_time: i64,
     wake_at: Option<i64>,
+    /// Whether the next record stands for a call without records.
+    is_waking: bool,
     late: usize,
     /// The stream time before the current record, and the entries that were replaced since.
     time_before: i64,
@@ -79,7 +81,7 @@ impl Store {
     /// Frees the held entries with the earliest times while there are more entries than the limit.
     fn raise_floor(&mut self) {
         // Work that is left for a call without records can need any entry.
-        if self.wake_at.is_some_and(|due| due <= self.time) {
+        if std::mem::take(&mut self.is_waking) || self.wake_at.is_some_and(|due| due <= self.time) {
             return;
         }
         while self.limit.is_some_and(|limit| self.entries.len() > limit)
@@ -203,7 +205,8 @@ pub(crate) fn advance(until: i64) -> bool {
     STATE.with_borrow_mut(|store| {
         let due = store.wake_at.take_if(|time| *time <= until);
         (store.is_held, store.time) = (true, store.time.max(due.unwrap_or(until)));
-        due.is_some()
+        store.is_waking = due.is_some();
+        store.is_waking
     })
 }
 

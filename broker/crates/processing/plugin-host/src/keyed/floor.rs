@@ -127,7 +127,8 @@ impl Entries {
     pub(super) fn free_earliest(&mut self) -> bool {
         let Some((time, key)) = self.earliest_freeable() else { return false };
         // Work that the guest has left for a call without records belongs to records that can no longer be late.
-        let owes_work = self.event_time.wake_at.is_some_and(|wake_at| wake_at <= self.time);
+        let owes_work =
+            self.event_time.is_waking || self.event_time.wake_at.is_some_and(|wake_at| wake_at <= self.time);
         let is_outlived = self.floor.outlived_before.is_some_and(|before| time < before);
         let may_rise = !owes_work && (self.bytes > self.almost_full() || is_outlived);
         if !may_rise && !self.floor.has_passed(time) {
