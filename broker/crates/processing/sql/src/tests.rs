@@ -89,6 +89,9 @@ fn details(config: &StepConfig) -> Vec<String> {
     let mut details = Vec::from_iter((projections > 0).then(|| format!("projections {projections}")));
     details.extend((config.grace > 0).then(|| format!("grace {}", config.grace)));
     details.extend((config.stateful.is_some() && !config.any_order).then(|| "ordered".to_owned()));
+    if let Some(Stateful::UpdatedExtreme(extreme)) = &config.stateful {
+        details.extend(extreme.can_recede.then(|| "can recede".to_owned()));
+    }
     if let Some(Stateful::Join(join)) = &config.stateful {
         let bounds = join.times.and_then(|times| times.bounds);
         details.extend(bounds.map(|[lower, upper]| format!("ranges {lower}..={upper}")));
