@@ -42,7 +42,9 @@ impl Planner<'_> {
         self.add_floor(&mut keyed, time, is_running, &calls);
 
         self.use_sort_values(&mut keyed.input, &mut order);
+        self.identify_rows(&mut keyed.input);
         let tie_breakers = source_order.filter(|_| is_running).unwrap_or_default();
+        let tie_breakers = tie_breakers.into_iter().map(|id| self.copy_in_key(&keyed.input, id)).collect();
         // Only a time that is tied to the stream time is checked for tags.
         let timestamp = time.filter(|_| is_running && keyed.time() == time);
         keyed.kind = KeyedKind::Sequence { order, tie_breakers, calls, timestamp };
@@ -111,6 +113,13 @@ impl Planner<'_> {
             }
         }
         Some(order)
+    }
+
+    /// Returns the column of the unique key that has the same part of a record, if there is one. A row then has it once.
+    fn copy_in_key(&self, node: &Node, id: Id) -> Id {
+        let source = &self.columns[id].source;
+        let mut key = node.traits.unique_key.iter().flatten().copied();
+        key.find(|other| source.is_some() && self.columns[*other].source == *source).unwrap_or(id)
     }
 
     /// Returns the node of an operator that appends columns to its rows, and corrects them. Each row keeps its unique key.
