@@ -220,7 +220,7 @@ fn only_steps_whose_rows_can_be_corrected_withhold_them() {
         ("", "SELECT name::int FROM customers", "latest-1"),
         ("stored", "SELECT name::int FROM customers", ""),
         ("", "SELECT id FROM orders JOIN customers ON id / length(name) > 1", "latest-1 join-1 identify-1"),
-        ("", &format!("SELECT id, city FROM orders JOIN {versions} at ON name::int = id"), ""),
+        ("", &format!("SELECT id, city FROM orders JOIN {versions} at ON name::int = id"), "join-1"),
         ("", &format!("SELECT id, city FROM orders JOIN {versions} PROCTIME() ON name::int = id"), "collect-1"),
     ] {
         let plan = planned(options, text).unwrap();

@@ -160,8 +160,8 @@ fn with_columns(expr: &Expr, computed: &[(Id, Expr)]) -> Expr {
 fn take_from_join(join: &mut Join, columns: &Columns) -> Result<Vec<Op>, SqlError> {
     let own = Vec::from_iter(join.conditions.extract_if(.., |condition| uses_clock(condition)));
     if !own.is_empty() && join.kind != JoinKind::Inner {
-        let message = "the condition of an outer join or of EXISTS cannot use the current time in this way. It can compare \
-                       that with a value of the side whose rows need a partner to count; or move it to WHERE";
+        let message = "in an outer join or in EXISTS, this condition on the current time is not supported; \
+                       move it to WHERE, or into a subquery on one side";
         return Err(SqlError::at(join.span, message));
     }
     let compares_sides = |condition: &Expr| {
