@@ -227,7 +227,17 @@ impl Frame<'_> {
         }
         let id = match expr {
             Expr::Constant(_) => return Ok(()),
-            Expr::Call(_, operands) => {
+            Expr::Call(operation, operands) => {
+                // A chain of AND or of OR is one call, and its beginning can be a key.
+                for (key, _) in groups.keys.iter().filter(|_| matches!(operation, Operation::And | Operation::Or)) {
+                    if let Expr::Call(same, first) = key
+                        && same == operation
+                        && first.len() < operands.len()
+                        && operands.starts_with(first)
+                    {
+                        operands.splice(..first.len(), [key.clone()]);
+                    }
+                }
                 return operands.iter_mut().try_for_each(|operand| self.regroup(operand, groups, span, columns));
             }
             Expr::Column(id) => id,

@@ -100,7 +100,7 @@ impl<'a> Planner<'a> {
         let column = match Vec::from_iter(names.visible()).as_slice() {
             _ if written.tests_existence => None,
             [only] if !only.is_undeclared() => Some(Entry::clone(only)),
-            _ => return Err(SqlError::at(span, "a subquery that is used as a value must name one column")),
+            _ => return Err(SqlError::at(span, "a subquery as a value is supported only with one named column")),
         };
         let name = column.as_ref().map_or("exists", |it| &it.name).to_owned();
         let column = column.map(|it| self.columns.typed(it.id));

@@ -89,6 +89,10 @@ fn parse_all<T>(
     let parsed = parse(&mut parser)?;
     match parser.peek_token() {
         TokenWithSpan { token: Token::EOF, span: _ } => Ok(parsed),
+        next if tokens::is_word(Some(&next), &["ON"]) => Err(SqlError::at(
+            next.span,
+            "`ON` is not expected here; a join within a join is supported only in parentheses",
+        )),
         TokenWithSpan { token, span } => Err(SqlError::at(span, format!("`{token}` is not expected here"))),
     }
 }

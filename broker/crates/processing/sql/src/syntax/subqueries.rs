@@ -49,6 +49,7 @@ fn operands(expr: &Expr) -> Vec<&Expr> {
         | Expr::Floor { expr, field: _ }
         | Expr::CompoundFieldAccess { root: expr, access_chain: _ } => vec![expr],
         Expr::BinaryOp { left, right, op: _ }
+        | Expr::Position { expr: left, r#in: right }
         | Expr::IsDistinctFrom(left, right)
         | Expr::IsNotDistinctFrom(left, right)
         | Expr::Like { expr: left, pattern: right, negated: _, any: _, escape_char: _ }
@@ -57,6 +58,12 @@ fn operands(expr: &Expr) -> Vec<&Expr> {
         Expr::Between { expr, low, high, negated: _ } => vec![expr, low, high],
         Expr::In { expr, target: ast::InTarget::List(list), negated: _, global: _ } => {
             [&**expr].into_iter().chain(list).collect()
+        }
+        Expr::Substring { expr, substring_from, substring_for, special: _, shorthand: _ } => {
+            [&**expr].into_iter().chain(substring_from.as_deref()).chain(substring_for.as_deref()).collect()
+        }
+        Expr::Trim { expr, trim_what, trim_characters, trim_where: _ } => {
+            [&**expr].into_iter().chain(trim_what.as_deref()).chain(trim_characters.iter().flatten()).collect()
         }
         Expr::Tuple(items) | Expr::Array(ast::Array { elem: items, named: _ }) => items.iter().collect(),
         Expr::Case { operand, conditions, else_result, case_token: _, end_token: _ } => {

@@ -133,6 +133,12 @@ fn valid_postgresql_is_planned_or_gets_a_true_message() {
         "SELECT id member, big match, at start, note end, id + 1 like, count(*) filter FROM orders GROUP BY 1, 2, 3, 4 => (member, match, start, end, like, filter)
         SELECT CASE WHEN id > 0 THEN 1 END end, note LIKE left(note, 1) view FROM orders => (end, view)
         SELECT start.id FROM orders start JOIN people sample ON sample.id = start.id => (id)
+        SELECT semi.id FROM orders semi, people global WHERE global.id = semi.id => (id)
+        SELECT 1 FROM orders SEMI JOIN people USING (id) => for SEMI and ANTI, use [NOT] EXISTS
+        SELECT id > 0 AND big > 0 AND id < 9 FROM orders GROUP BY id > 0 AND big > 0, id => (column_1)
+        SELECT trim((SELECT max(name) FROM people)) AS a, substring((SELECT max(name) FROM people) FROM 2) AS b => (a, b)
+        SELECT 1 FROM orders a JOIN orders b JOIN orders c ON b.id = c.id ON a.id = b.id => only in parentheses
+        TABLE orders => TABLE as a query is not supported
         SELECT id ISNULL FROM orders => (column_1)
         SELECT DISTINCT name || '!' AS who, (SELECT max(o.id) FROM orders o WHERE o.id = p.id) AS last FROM people p ORDER BY who => (who, last)
         SELECT DISTINCT (SELECT max(id) FROM orders) FROM people ORDER BY (SELECT max(id) FROM orders) => (max)

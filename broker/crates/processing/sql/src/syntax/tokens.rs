@@ -89,6 +89,9 @@ const NAMES_AT_END: [&str; 30] = [
     "XOR",
 ];
 
+/// The keywords that are names at such an end, unless they begin a join.
+const JOIN_KINDS: [&str; 4] = ["ANTI", "ASOF", "GLOBAL", "SEMI"];
+
 /// The keywords that are names only at the end of a result.
 const LABELS: [&str; 8] = ["BETWEEN", "COLLATE", "ILIKE", "IN", "IS", "LATERAL", "LIKE", "SIMILAR"];
 
@@ -291,12 +294,13 @@ impl Rewriter<'_> {
             && ends_operand(last)
             && !is_word(next, &JOIN_WORDS)
             && (has(&LABELS) || has(&["END"]) && self.open_cases == 0);
+        let is_name = has(&NAMES_AT_END) || is_label || has(&JOIN_KINDS) && !is_word(next, &JOIN_WORDS);
         let replacement = match &token.token {
             Token::Mul if is_field && is_any_of(before_last, &[Token::RParen, Token::RBracket]) => {
                 vec![Token::make_word("*", Some(ALL_FIELDS_QUOTE))]
             }
             _ if is_field => return false,
-            Token::Word(word) if (has(&NAMES_AT_END) || is_label) && follows_item(next) => {
+            Token::Word(word) if is_name && follows_item(next) => {
                 vec![identifier(word.value.clone(), token.span).token]
             }
             _ if has(&["ISNULL"]) && ends_operand(last) => vec![Token::make_keyword("IS"), Token::make_keyword("NULL")],
@@ -463,6 +467,8 @@ fn statement_advice(statement: &[TokenWithSpan]) -> Option<String> {
     } else if begins(&["CREATE", "INSERT"]) {
         let advice = "write only the SELECT, as the `query` of a topic file, which also names the topic of the results";
         format!("{first} is not supported; {advice}")
+    } else if begins(&["TABLE"]) {
+        "TABLE as a query is not supported; write SELECT * FROM".to_owned()
     } else if begins(&["SET", "UNSET", "RESET"]) {
         format!("{first} is not supported; settings such as `from` and `zone` are in [query] of the topic file")
     } else if begins(&["SHOW", "LIST", "DESCRIBE", "EXPLAIN", "PRINT"]) {
