@@ -75,8 +75,8 @@ fn the_row_of_a_later_step_is_readable_and_goes_back_only_if_it_cannot_falsify_t
         query(&format!("SELECT {result} FROM {from}"), SETS_ASIDE)
             + "grace = '1s'\nidle-timeout = '1h'\nlate = 'dead-letter'\n[columns]\norders = 'shop TEXT, n INT, at TIMESTAMPTZ'"
     };
-    // An updated row becomes a dead letter if the topic refuses its result.
-    let long = "SELECT repeat('x', 5000 - 1500 * sum(n::int)::int) AS n FROM orders";
+    // An updated row becomes a dead letter if the topic refuses its result, which is too large even if compressed.
+    let long = "SELECT repeat('x', 900000 - 300000 * sum(n::int)::int) AS n FROM orders";
     let total = "config.'max.message.bytes' = 2000\n".to_owned() + &query(long, SETS_ASIDE);
     apply(&broker, &[("orders", ""), ("hourly-dead-letters", ""), ("total-dead-letters", ""), ("total", &total)]);
     apply(&broker, &[("hourly", &hourly("shop, 12 / sum(n) AS n"))]);
