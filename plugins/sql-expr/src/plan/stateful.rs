@@ -216,11 +216,14 @@ pub struct TemporalJoin {
 }
 
 /// How a [`TemporalJoin`] corrects its results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemporalCorrections {
     /// The right column with the time of a version, in place of its timestamp. Each right row then replaces the previous one
     /// of its key, and a retraction takes a version back as if it had never been there.
     pub version: Option<usize>,
+    /// The right columns that tell apart the rows of a key, if it gets them. Timestamps that are out of order can make two
+    /// versions of one row overlap. Only the one that ends later is a partner then, because their results have one key.
+    pub unique_key: Option<Vec<usize>>,
     /// As for [`JoinTimes`]. The latest version of a key is never freed.
     pub has_floor: bool,
 }

@@ -109,7 +109,7 @@ impl StatefulStep {
             Stateful::Sequence(sequence) => Box::new(sequence),
             Stateful::Sorted(sorted) => Box::new(sorted),
             Stateful::Join(join) => Box::new(join::Joiner::new(join)?),
-            Stateful::TemporalJoin(join) => match join.corrections {
+            Stateful::TemporalJoin(join) => match join.corrections.clone() {
                 Some(corrections) => Box::new(as_of::AsOfJoiner::new(join, corrections)?),
                 None => Box::new(temporal::TemporalJoiner::new(join)?),
             },

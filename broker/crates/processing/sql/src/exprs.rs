@@ -106,6 +106,29 @@ pub(crate) fn shifted(expr: &Expr) -> Option<(&Expr, Interval)> {
     }
 }
 
+/// Like [`shifted`], for a date plus or minus a constant number of days, or cast to its midnight.
+pub(crate) fn shifted_date<'a>(expr: &'a Expr, columns: &Columns) -> Option<(&'a Expr, Interval)> {
+    let (date, days) = match (expr, expr.operands()) {
+        (Expr::Call(Operation::Cast(cast), _), [date]) if (&cast.from, &cast.to) == (&Type::Date, &Type::Timestamp) => {
+            return Some((date, Interval { months: 0, days: 0, micros: 0 }));
+        }
+        (Expr::Call(Operation::Function(id, _), _), [date, Expr::Constant(Value::Integer(days))]) => {
+            match functions::find(id)?.name {
+                "+" => (date, *days),
+                "-" => (date, days.checked_neg()?),
+                _ => return None,
+            }
+        }
+        _ => return None,
+    };
+    is_date(date, columns).then_some((date, Interval { months: 0, days: days.try_into().ok()?, micros: 0 }))
+}
+
+/// Returns true if the expression is known to be a `DATE`.
+pub(crate) fn is_date(expr: &Expr, columns: &Columns) -> bool {
+    type_of(expr, columns) == Some(&Type::Date)
+}
+
 /// Returns an undeclared field without the conversion that its context has added, or else the expression itself.
 pub(crate) fn without_implicit_cast(expr: &Expr) -> &Expr {
     match (expr, expr.operands()) {

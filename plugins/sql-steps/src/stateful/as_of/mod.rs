@@ -82,7 +82,7 @@ impl AsOfJoiner {
         let versions: Vec<Row> = if self.has_chains() {
             Vec::from_iter(chain::version_at(&prefix, time, context)?)
         } else {
-            periods::versions_at(&prefix, time, context)?
+            self.without_overlaps(periods::versions_at(&prefix, time, context)?)
         };
         let mut bytes = Vec::new();
         for version in &versions {

@@ -9,6 +9,7 @@ use super::{AsOfJoiner, NEVER, at_time};
 use crate::Outcome;
 use crate::rows::{self, Row, RowChange, number_bytes, read_number};
 use crate::stateful::{Context, entries};
+use std::collections::BTreeMap;
 
 const OVERLAPS: u8 = b'o';
 
@@ -29,6 +30,16 @@ pub(super) fn versions_at(prefix: &[u8], time: i64, context: &Context) -> Outcom
 }
 
 impl AsOfJoiner {
+    /// Keeps only the last of the versions that have one unique key.
+    pub(super) fn without_overlaps(&self, versions: Vec<Row>) -> Vec<Row> {
+        let Some(unique) = self.corrections.unique_key.as_ref().filter(|_| versions.len() > 1) else { return versions };
+        let mut last = BTreeMap::new();
+        for version in versions {
+            last.insert(rows::key_bytes(&[], unique.iter().map(|column| &version[*column])), version);
+        }
+        last.into_values().collect()
+    }
+
     /// Applies an update of one key, and returns its time. That is not before the rows that it replaces have begun.
     pub(super) fn change_periods(
         &self,

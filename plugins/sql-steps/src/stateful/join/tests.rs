@@ -137,7 +137,7 @@ fn join(kind: JoinKind, columns: [Option<usize>; 2], minutes: Option<[i64; 2]>) 
 }
 
 fn temporal_join(kind: JoinKind, retracts: bool, version: Option<usize>) -> Stateful {
-    let corrections = Some(TemporalCorrections { version, has_floor: true });
+    let corrections = Some(TemporalCorrections { version, unique_key: None, has_floor: true });
     let condition = Some(value_is_not_above());
     Stateful::TemporalJoin(TemporalJoin { keys: 1, time: 1, width: 3, kind, condition, retracts, corrections })
 }
@@ -323,6 +323,18 @@ fn a_row_of_a_table_holds_from_its_insertion_until_its_retraction() {
         assert_eq!(above_floor(run.settled()), above_floor(batch_join(kind, &sides, &holds)), "seed {seed}");
         assert!(limit == UNLIMITED || entries() < 2 * limit, "seed {seed}: {} entries", entries());
     }
+}
+
+#[test]
+fn a_row_of_a_table_is_one_partner_although_it_returns_before_its_deletion() {
+    let Stateful::TemporalJoin(join) = temporal_join(JoinKind::Inner, true, None) else { unreachable!() };
+    let corrections = Some(TemporalCorrections { version: None, unique_key: Some(Vec::new()), has_floor: true });
+    let mut run = Run::new(&Stateful::TemporalJoin(TemporalJoin { corrections, ..join }), UNLIMITED);
+    run.insert(0, [1, 25, 0]);
+    run.insert(1, [1, 10, 1]);
+    run.send(1, 30, &[([1, 10, 1], false)]);
+    run.insert(1, [1, 20, 2]);
+    assert_eq!(run.settled(), [[1, 25, 0, 1, 20, 2]]);
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! Finds the bounds on time in the condition of a join.
 
 use crate::Planner;
+use crate::bind::Typed;
 use crate::columns::WindowKind;
 use crate::exprs::{
-    comparison, flipped, is_not_null, is_timestamp, or_epoch, shifted, untyped, used_columns, without_implicit_cast,
+    comparison, flipped, is_date, is_not_null, is_timestamp, or_epoch, shifted, shifted_date, untyped, used_columns,
+    without_implicit_cast,
 };
 use crate::tree::{Clock, Core, Join, Method, Node, Op};
-use sql_expr::{Comparison, Expr, Interval, Operation};
+use sql_expr::{Comparison, Expr, Interval, Operation, Type};
 
 /// Maximum number of pairs of times that are tried for a join.
 const MAX_CANDIDATES: usize = 8;
@@ -17,6 +19,14 @@ struct Bounds {
     times: [Expr; 2],
     lower: Option<i64>,
     upper: Option<i64>,
+}
+
+/// What can have bounds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scale {
+    Times,
+    /// Dates as well, each of which stands for its midnight.
+    Dates,
 }
 
 /// A time plus constant intervals. Months and local days vary in length, so the sum in milliseconds is a range.
@@ -45,7 +55,7 @@ impl Planner<'_> {
     pub(super) fn choose_interval(&mut self, join: &mut Join) {
         let mut failure = None;
         let mut without_clocks = None;
-        for Bounds { times: [left_time, right_time], lower, upper } in self.candidates(join) {
+        for Bounds { times: [left_time, right_time], lower, upper } in self.candidates(join, Scale::Times) {
             let (Some(lower), Some(upper)) = (lower, upper) else { continue };
             compare_as_times(&mut join.conditions, &left_time, &right_time);
             if join.left.covers(&left_time, &self.columns) && join.right.covers(&right_time, &self.columns) {
@@ -74,10 +84,23 @@ impl Planner<'_> {
             let left_time = join.left.compute(untyped(left_time), None, &mut self.columns);
             let right_time = join.right.compute(untyped(right_time), None, &mut self.columns);
             join.method = Method::Ranged { times: [left_time, right_time], bounds };
+        } else if self.corrects() {
+            join.method = self.by_dates(join).unwrap_or(Method::Regular);
         }
         if let Some(reason) = failure.filter(|_| !self.reads_stored_records()) {
             self.warn(join.span, format!("the join keeps all rows despite its bounds on time, because {reason}"));
         }
+    }
+
+    /// Returns the method for bounds on dates. A date says nothing about the order of the records, so no row is freed.
+    fn by_dates(&mut self, join: &mut Join) -> Option<Method> {
+        let Bounds { times: [left, right], lower, upper } = self.candidates(join, Scale::Dates).into_iter().next()?;
+        let mut column = |side: &mut Node, expr: Expr| {
+            let ty = if is_date(&expr, &self.columns) { Type::Date } else { Type::Timestamp };
+            self.time_column(side, Typed { ty, ..untyped(expr) }, join.span).ok()
+        };
+        let times = [column(&mut join.left, left)?, column(&mut join.right, right)?];
+        Some(Method::Ranged { times, bounds: [lower?, upper.max(lower)?] })
     }
 
     fn side_clock(&mut self, side: &mut Node, time: Expr, is_preserved: bool) -> Result<Clock, &'static str> {
@@ -120,9 +143,9 @@ impl Planner<'_> {
     }
 
     /// Returns the pairs of times whose difference has both a lower and an upper bound.
-    fn candidates(&self, join: &Join) -> Vec<Bounds> {
+    fn candidates(&self, join: &Join, scale: Scale) -> Vec<Bounds> {
         let mut candidates: Vec<Bounds> = Vec::new();
-        for new in join.conditions.iter().filter_map(|condition| self.bounds(join, condition)) {
+        for new in join.conditions.iter().filter_map(|condition| self.bounds(join, condition, scale)) {
             // Two undeclared fields are cast to times only in the condition that has the interval.
             let same = |old: &&mut Bounds| {
                 old.times.iter().map(without_implicit_cast).eq(new.times.iter().map(without_implicit_cast))
@@ -138,9 +161,12 @@ impl Planner<'_> {
                 old.times = new.times;
             }
         }
-        candidates.retain(|it| {
-            it.lower.and(it.upper).is_some() && it.times.iter().all(|time| is_timestamp(time, &self.columns))
-        });
+        let is_time =
+            |time: &Expr| is_timestamp(time, &self.columns) || scale == Scale::Dates && is_date(time, &self.columns);
+        candidates.retain(|bounds| bounds.lower.and(bounds.upper).is_some() && bounds.times.iter().all(is_time));
+        if scale == Scale::Dates {
+            candidates.retain(|bounds| bounds.times.iter().any(|time| is_date(time, &self.columns)));
+        }
         let is_end = |time: &Expr| match time {
             Expr::Column(id) => self.columns[*id].window.as_ref().is_some_and(|it| it.end == *id),
             _ => false,
@@ -165,10 +191,10 @@ impl Planner<'_> {
     }
 
     /// Returns the bounds that one condition sets, if it compares a time of each side.
-    fn bounds(&self, join: &Join, condition: &Expr) -> Option<Bounds> {
+    fn bounds(&self, join: &Join, condition: &Expr, scale: Scale) -> Option<Bounds> {
         let (right, how, left) = self.compared_sides(join, condition)?;
-        let left = self.shifted_time(left)?;
-        let right = self.shifted_time(right)?;
+        let left = self.shifted_time(left, scale)?;
+        let right = self.shifted_time(right, scale)?;
         let lower = Some(left.min - right.max);
         let upper = Some(left.max - right.min);
         let times = [left.time.clone(), right.time.clone()];
@@ -190,12 +216,13 @@ impl Planner<'_> {
     }
 
     /// Divides an operand into a time and what constant intervals add to it.
-    fn shifted_time<'a>(&self, operand: &'a Expr) -> Option<ShiftedTime<'a>> {
+    fn shifted_time<'a>(&self, operand: &'a Expr, scale: Scale) -> Option<ShiftedTime<'a>> {
         const DAY: i64 = 86_400_000;
-        let Some((inner, Interval { months, days, micros })) = shifted(operand) else {
+        let of_date = || shifted_date(operand, &self.columns).filter(|_| scale == Scale::Dates);
+        let Some((inner, Interval { months, days, micros })) = shifted(operand).or_else(of_date) else {
             return Some(ShiftedTime { time: operand, min: 0, max: 0 });
         };
-        let mut sum = self.shifted_time(inner)?;
+        let mut sum = self.shifted_time(inner, scale)?;
         let months = i64::from(months);
         // In a time zone, daylight saving time can make days and months up to two hours shorter or longer.
         let clock_change = if self.zone().is_some() && (months != 0 || days != 0) { DAY / 12 } else { 0 };

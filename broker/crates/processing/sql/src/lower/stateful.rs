@@ -6,7 +6,7 @@ use super::operators::{condition, lost_column, position, replace_by_positions};
 use super::{Head, Lowering, OpenTask, Sink, StatefulHead};
 use crate::analyze::over_columns;
 use crate::clock_filters::with_clock_at;
-use crate::columns::{Id, Window};
+use crate::columns::{Columns, Id, Window};
 use crate::exprs::{columns_mut, used_columns};
 use crate::tree::{Core, Join, Keyed, KeyedKind, Method, Node, Op, only_filters};
 use crate::{Place, Request, SqlError, StateBound, StepState, TaskInput, TaskOutput, duration_text};
@@ -242,7 +242,7 @@ impl Lowering<'_> {
             |side: &Node, keys| self.stored_row(keys, wanted.iter().copied().filter(|id| side.has(*id, self.columns)));
         let left = side_columns(&join.left, &left_keys);
         let right = side_columns(&join.right, &right_keys);
-        let stateful = join_operator(&join, &left, &right, self.request)?;
+        let stateful = join_operator(&join, &left, &right, self.request, self.columns)?;
         let (phrase, state) = self.describe_join(&join, &left_keys);
 
         // The old row of an update must leave the join even if the condition fails for the new one.
@@ -471,7 +471,13 @@ fn keyed_operator(keyed: &Keyed, row: &[Id], needed: &[Id]) -> Result<(Stateful,
 }
 
 /// Returns the operator for a join whose sides send the columns `left` and `right`.
-fn join_operator(join: &Join, left: &[Id], right: &[Id], request: Request<'_>) -> Result<Stateful, SqlError> {
+fn join_operator(
+    join: &Join,
+    left: &[Id],
+    right: &[Id],
+    request: Request<'_>,
+    columns: &Columns,
+) -> Result<Stateful, SqlError> {
     let keys = join.keys.len();
     let kind = join.kind;
     let condition = condition(&[left, right].concat(), &join.conditions)?;
@@ -485,7 +491,13 @@ fn join_operator(join: &Join, left: &[Id], right: &[Id], request: Request<'_>) -
         Method::Temporal { clock, version } | Method::AsOf { clock, version, .. } => {
             let corrections = if request.corrects() {
                 let version = version.map(|id| position(right, id)).transpose()?;
-                Some(plan::TemporalCorrections { version, has_floor })
+                // The join's keys are equal in all partners of a row, so they need not be compared.
+                let right_keys = Vec::from_iter(join.keys.iter().map(|(_, right)| *right));
+                let unique_key = join.right.traits.unique_key.as_ref().and_then(|unique| {
+                    let others = unique.iter().filter(|id| !columns.determines(&right_keys, &[**id]));
+                    others.map(|id| position(right, *id).ok()).collect()
+                });
+                Some(plan::TemporalCorrections { version, unique_key, has_floor })
             } else {
                 None
             };
