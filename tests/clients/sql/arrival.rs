@@ -124,3 +124,16 @@ fn a_time_in_the_future_makes_no_later_record_late_in_either_mode() {
     let closed = until(|| ask(&broker, "SELECT * FROM closed", &[]).0, |rows| !rows.is_empty());
     assert_eq!(closed, [first]);
 }
+
+#[test]
+fn a_field_with_a_year_far_ahead_gets_its_result_and_stops_nothing() {
+    const BY_FIELD: Defined =
+        ("by_field", "SELECT count(*) AS n FROM TUMBLE(orders, at, INTERVAL '1' MINUTE) GROUP BY window_start");
+    let Some(broker) = start() else { return };
+    define(&broker, &[BY_FIELD]);
+    let record = |year: i32| (0, "", 0, json!({"at": format!("{year}-01-04T12:00:00Z")}));
+    send(&broker, "orders", &[record(2172)]);
+    converges(&broker, BY_FIELD, [json!({"n": 1})]);
+    send(&broker, "orders", &[2024, 2024].map(record));
+    converges(&broker, BY_FIELD, [json!({"n": 1}), json!({"n": 2})]);
+}
