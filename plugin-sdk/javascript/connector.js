@@ -7,6 +7,7 @@ import { internal } from "./millrace.js";
 /** @import { Config, Content, Definition, Partition, Position, Setting, Settings } from "./connector.js" */
 /** @import { SinkRecord, SinkTask, SourceRecord, SourceTask, Task } from "./connector.js" */
 /** @typedef {[string, string][]} Texts */
+/** @typedef {Omit<Position, "offset"> & { offset: bigint }} HostPosition */
 /** @typedef {Omit<Task, "settings"> & { config: Texts }} HostTask */
 
 // The numbers of types.wit and source.wit.
@@ -368,12 +369,12 @@ class BatchRecord {
   }
 }
 
-/** @type {(positions: Position[]) => Position[]} The bindings would trap at a wrong type, and round a large number. */
+/** @type {(positions: Position[]) => HostPosition[]} The bindings would trap at a wrong type. */
 function checkPositions(positions) {
   return positions.map(({ topic, partition, offset }) => {
-    const position = { topic, partition, offset: typeof offset === "bigint" ? Number(offset) : offset };
-    if (typeof topic === "string" && partition === (partition | 0) && Number.isSafeInteger(position.offset)) {
-      return position;
+    const number = typeof offset === "bigint" ? Number(offset) : offset;
+    if (typeof topic === "string" && partition === (partition | 0) && Number.isSafeInteger(number)) {
+      return { topic, partition, offset: BigInt(number) };
     }
     throw new Fatal("a position needs a topic as a text, and a partition and an offset as integers below 2 ** 53");
   });
@@ -387,7 +388,7 @@ export function defineSink(definition) {
   /**
    * @param {string} topic
    * @param {number} partition
-   * @param {number[]} offsets
+   * @param {ArrayLike<bigint>} offsets
    * @param {{ data: Uint8Array, index: number[] }} all
    * @returns {object[]}
    */
@@ -417,7 +418,7 @@ export function defineSink(definition) {
       /** @type {SinkRecord[]} */
       const records = [];
       for (; next < end && (records.length < BATCH_RECORDS || offsets[next] === offsets[next - 1]); next++) {
-        records.push(new BatchRecord(all, next, offsets[next] ?? 0));
+        records.push(new BatchRecord(all, next, Number(offsets[next])));
       }
       run(() => task.put({ topic, partition, records, ...outcomes }));
     }
@@ -425,16 +426,17 @@ export function defineSink(definition) {
   }
 
   const sink = {
-    /** @type {(opened: HostTask, assigned: Position[]) => Position[]} */
+    /** @type {(opened: HostTask, assigned: HostPosition[]) => HostPosition[]} */
     open: (opened, assigned) =>
       answer(() => {
-        task = run(() => definition.open(readConfig(definition.settings, opened.config), assigned, readTask(opened)));
+        const positions = assigned.map((position) => ({ ...position, offset: Number(position.offset) }));
+        task = run(() => definition.open(readConfig(definition.settings, opened.config), positions, readTask(opened)));
         if (typeof task?.put !== "function") throw new Fatal("open must return an object with the function put");
         return checkPositions(task.stored ?? []);
       }),
     /** @type {typeof put} */
     put: (...call) => answer(() => put(...call)),
-    /** @type {(force: boolean) => Position[]} */
+    /** @type {(force: boolean) => HostPosition[]} */
     flush: (force) =>
       answer(() => {
         // An arrow function also returns what is not meant as a result.

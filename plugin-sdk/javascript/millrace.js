@@ -82,7 +82,7 @@ Object.assign(internal, {
   readHeaders,
   writeHeaders,
   describe,
-  useBrokerRandom: () => void (nextRandom = () => (random.next() / 2 ** 64) % 1),
+  useBrokerRandom: () => void (nextRandom = () => Number(random.next() >> 11n) / 2 ** 53),
 });
 
 export class Reject extends Error {

@@ -8,5 +8,5 @@ export const declareAnyOrder = () => void host.declareAnyOrder();
 /** @type {(milliseconds: number) => void} */
 export function declareDelay(milliseconds) {
   if (!Number.isSafeInteger(milliseconds) || milliseconds < 0) throw new Error("a delay must be an integer from 0 on");
-  host.declareDelay(milliseconds);
+  host.declareDelay(BigInt(milliseconds));
 }

@@ -19,6 +19,8 @@ import { bytes, Fatal, text } from "./connector.js";
 
 /** The most bytes that one call of the broker gets or returns. */
 const CHUNK = 2 ** 16;
+/** Stands for any longer wait, such as Infinity. */
+const LONGEST_NS = 2 ** 63;
 const NONE = new Uint8Array();
 
 /** @type {Set<Socket>} The garbage collector could drop a socket before its streams, at which the broker traps. */
@@ -40,7 +42,8 @@ function failure(address, error) {
 
 /** @type {(resource: Waitable, milliseconds: number) => boolean} Returns false after a timeout. */
 function becomesReady(resource, milliseconds) {
-  const timer = clock.subscribeDuration(Math.max(Math.ceil(milliseconds), 0) * 1e6);
+  const nanoseconds = Math.min(Math.max(Math.ceil(milliseconds) || 0, 0) * 1e6, LONGEST_NS);
+  const timer = clock.subscribeDuration(BigInt(nanoseconds));
   const pollable = resource.subscribe();
   io.poll([pollable, timer]);
   const isReady = pollable.ready();
@@ -258,7 +261,7 @@ class Socket {
   #send(data) {
     const { output, timeout } = this.#connection;
     for (let start = 0; ; ) {
-      const room = output.checkWrite();
+      const room = Number(output.checkWrite());
       if (room === 0) {
         if (!becomesReady(output, timeout)) this.#timeOut();
       } else if (start < data.length) {
@@ -274,8 +277,8 @@ class Socket {
   #receive(milliseconds) {
     const { input } = this.#connection;
     try {
-      let received = input.read(CHUNK);
-      for (; received.length === 0; received = input.read(CHUNK)) {
+      let received = input.read(BigInt(CHUNK));
+      for (; received.length === 0; received = input.read(BigInt(CHUNK))) {
         if (!becomesReady(input, milliseconds)) return false;
       }
       this.#accept(received);

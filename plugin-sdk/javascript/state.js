@@ -8,13 +8,18 @@ function bytes(content) {
   return internal.bytes(content);
 }
 
-// The bindings would turn a number that does not fit 64 bits into another time.
+// An expiry that does not fit 64 bits means never.
 function expiry(expires) {
   if (expires === null) return null;
   const time = Math.trunc(Number(expires));
   if (!(time > -Infinity)) throw new Reject("the expiry of an entry must be a time in milliseconds, or Infinity for never");
   return time >= 2 ** 63 ? null : Math.max(time, Number.MIN_SAFE_INTEGER);
 }
+
+const [LEAST, MOST] = [-(2n ** 63n), 2n ** 63n - 1n];
+
+/** The largest timestamps are rounded up to 2 ** 63 as numbers. */
+const toInt64 = (time) => (time >= 2 ** 63 ? MOST : time < -(2 ** 63) ? LEAST : BigInt(time));
 
 let streamTime = 0;
 /** The timestamp of the current record, until the plugin reads the stream time. */
@@ -37,7 +42,10 @@ export const state = {
   },
   get: (key) => host.get(bytes(key)) ?? null,
   text: (key) => internal.text(state.get(key)),
-  put: (key, value, expires = null) => void host.put(bytes(key), bytes(value), internal.isFiring ? expiry(expires) : withoutLead(expiry(expires))),
+  put: (key, value, expires = null) => {
+    const time = internal.isFiring ? expiry(expires) : withoutLead(expiry(expires));
+    host.put(bytes(key), bytes(value), time === null ? null : toInt64(time));
+  },
   delete: (key) => void host.delete(bytes(key)),
   *scan(start = "", end = null) {
     for (let entries; (entries = host.scan(bytes(start), internal.bytes(end), 100)).length; ) {
@@ -52,7 +60,7 @@ internal.afterTimers = (record) => void (origin = record.timestamp);
 
 internal.process = (record, call) => {
   origin = record.timestamp;
-  streamTime = Number(host.beginRecord(origin));
+  streamTime = Number(host.beginRecord(toInt64(origin)));
   try {
     call(record);
   } catch (error) {

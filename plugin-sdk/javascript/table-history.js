@@ -7,7 +7,7 @@ import { internal, Reject } from "./millrace.js";
 export const history = {
   get(key, time) {
     if (!Number.isSafeInteger(time)) throw new Reject("the time of a look-up must be an integer below 2 ** 53");
-    return key === null ? null : (internal.callHost(() => host.getAt(internal.bytes(key), time)) ?? null);
+    return key === null ? null : (internal.callHost(() => host.getAt(internal.bytes(key), BigInt(time))) ?? null);
   },
   text: (key, time) => internal.text(history.get(key, time)),
 };

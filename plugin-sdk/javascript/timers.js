@@ -25,7 +25,7 @@ export class Timers {
    */
   set(key, time, value = null) {
     if (!Number.isSafeInteger(time)) throw new Reject("the time of a timer must be an integer below 2 ** 53");
-    internal.callHost(() => host.set(internal.bytes(key ?? ""), time, internal.bytes(value ?? "")));
+    internal.callHost(() => host.set(internal.bytes(key ?? ""), BigInt(time), internal.bytes(value ?? "")));
   }
 
   /** @param {Content} key */
@@ -43,8 +43,9 @@ function fireAll(fire, record) {
   internal.isFiring = true;
   try {
     for (; timer; timer = host.next()) {
-      const { key, time, value } = timer;
-      writable.time = timer.streamTime;
+      const { key, value } = timer;
+      const time = Number(timer.time);
+      writable.time = Number(timer.streamTime);
       internal.standFor({ key, value: null, headers: NO_HEADERS, timestamp: time });
       internal.collect(fire({ key, time, value, text: internal.text(value) }, record));
     }

@@ -33,12 +33,13 @@ export class Windows {
     if (!Number.isSafeInteger(time)) throw new Reject("the time of a window must be an integer below 2 ** 53");
     const [bytes, added] = [internal.bytes(key ?? ""), encode(value)];
     const [changed, values] = [/** @type {Window<T>[]} */ ([]), /** @type {Uint8Array[]} */ ([])];
-    for (const { bounds, stored } of internal.callHost(() => host.beginAdd(bytes, time, internal.position()))) {
+    const merges = internal.callHost(() => host.beginAdd(bytes, BigInt(time), internal.position()));
+    for (const { bounds, stored } of merges) {
       // Each merge gets a value of its own, because it may change its arguments.
       let merged = JSON.parse(added);
       for (const other of stored) merged = this.#functions.merge(decode(other), merged);
       values.push(internal.bytes(encode(merged)));
-      if (bounds) changed.push({ key: bytes, start: bounds[0], end: bounds[1], value: merged });
+      if (bounds) changed.push({ key: bytes, start: Number(bounds[0]), end: Number(bounds[1]), value: merged });
     }
     host.finishAdd(values);
     return changed;
@@ -49,8 +50,9 @@ export class Windows {
     const closed = internal.callHost(host.takeClosed);
     if (!this.#functions.close) return;
     for (const { key, start, end, value } of closed) {
-      record.timestamp = end - 1;
-      internal.collect(this.#functions.close({ key, start, end, value: decode(value) }, record));
+      const window = { key, start: Number(start), end: Number(end), value: decode(value) };
+      record.timestamp = window.end - 1;
+      internal.collect(this.#functions.close(window, record));
     }
   }
 }

@@ -49,7 +49,7 @@ const WEB: [&str; 15] = [
 /// The packages of the manual's table, each with its import and an expression.
 const LIBRARIES: [(&str, &str, &str); 14] = [
     (
-        "zod@4.6.7",
+        "zod@4.7.4",
         "{ z } from 'zod'",
         "[{ mail: 'a@b.example', site: 'https://b.example' }, { mail: 1, site: 'x' }].map((it) => z.object({ mail: z.email(), site: z.url() }).safeParse(it)).map((it) => it.data ?? it.error.issues)",
     ),
@@ -164,6 +164,7 @@ fn a_build_names_the_place_of_a_mistake_in_javascript_and_the_next_step() {
     for (source, place, advice) in [
         ("\nimport 'zod/mini';", "plugin.js:2:", "Run `npm install zod`"),
         ("import 'node:fs';", "plugin.js:1:", "no modules of Node.js"),
+        ("export let nextRandom = () => random.next() / 2 ** 64;", "SDK is too old", "millrace plugin new"),
         ("export const filter = {};", "does not export `lifecycle`", "Export it as in"),
         ("export const lifecycle = {};\n\ncrypto.randomUUID();", "plugin.js:3", "get them in configure"),
         (

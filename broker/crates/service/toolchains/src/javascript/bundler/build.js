@@ -30,6 +30,9 @@ const OPTIONAL =
 /** The imports of the interfaces in wit/deps/wasi.wit, which only a connector can have. */
 const SOCKETS = /(?<= from ")wasi:(sockets\/[a-z-]+|io\/poll|clocks\/monotonic-clock)@0\.2\.\d+/g;
 
+/** A line of the SDKs that take 64-bit integers for numbers. The bindings use BigInt, so such a plugin would trap. */
+const OLD_SDK = /\bnextRandom = \(\) => \w+\.next\(\) \/ 2 \*\* 64/;
+
 /** The name that the source map gives to the generated entry. */
 const ENTRY = "<entry>";
 const BUNDLER = fileURLToPath(new URL(".", import.meta.url));
@@ -189,6 +192,9 @@ async function build(source, component) {
 	}
 	const plain = await bundle(`export * from "./${source}";`);
 	process.stderr.write(await explain(plain.warnings, "warning"));
+	if (OLD_SDK.test(plain.code)) {
+		throw new Error("the project's copy of the SDK is too old; replace its files with those of `millrace plugin new`");
+	}
 	const globals = GLOBALS.filter(([, names]) => names.test(plain.code)).map(([file]) => file);
 	const files = ["stack.js", "global.js", ...globals].map(guest);
 	// The SDK replaces Math.random, of which a package may keep a reference.

@@ -13,8 +13,7 @@ function getRandomValues(array) {
 	if (!ArrayBuffer.isView(array) || !/^(Big)?(Int|Uint)/.test(array.constructor.name)) {
 		throw new TypeError("getRandomValues needs a typed array of integers");
 	}
-	// A number has only the upper 53 of the broker's 64 bits.
-	const words = Uint32Array.from({ length: Math.ceil(array.byteLength / 4) }, () => random.next() / 2 ** 32);
+	const words = BigUint64Array.from({ length: Math.ceil(array.byteLength / 8) }, () => random.next());
 	new Uint8Array(array.buffer, array.byteOffset, array.byteLength).set(
 		new Uint8Array(words.buffer, 0, array.byteLength),
 	);

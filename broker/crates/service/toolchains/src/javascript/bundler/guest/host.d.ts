@@ -6,7 +6,7 @@ declare module "millrace:plugin/logging@0.1.1" {
 }
 
 declare module "millrace:plugin/random@0.1.1" {
-	const random: { next(): number };
+	const random: { next(): bigint };
 	export default random;
 }
 
@@ -16,9 +16,9 @@ declare const MILLRACE_PLACES: { files: (string | null)[]; rows: Uint8Array };
 declare module "millrace:plugin/windows@0.1.1" {
 	const windows: {
 		declare(config: string): void;
-		beginAdd(key: Uint8Array, time: number, index: number): { bounds: [number, number] | null; stored: Uint8Array[] }[];
+		beginAdd(key: Uint8Array, time: bigint, index: number): { bounds: [bigint, bigint] | null; stored: Uint8Array[] }[];
 		finishAdd(values: Uint8Array[]): void;
-		takeClosed(): { key: Uint8Array; start: number; end: number; value: Uint8Array }[];
+		takeClosed(): { key: Uint8Array; start: bigint; end: bigint; value: Uint8Array }[];
 	};
 	export default windows;
 }
@@ -37,9 +37,9 @@ declare module "millrace:plugin/http@0.1.1" {
 declare module "millrace:plugin/timers@0.1.1" {
 	const host: {
 		declare(): void;
-		set(key: Uint8Array, time: number, value: Uint8Array): void;
+		set(key: Uint8Array, time: bigint, value: Uint8Array): void;
 		cancel(key: Uint8Array): void;
-		next(): { key: Uint8Array; time: number; value: Uint8Array; streamTime: number } | null;
+		next(): { key: Uint8Array; time: bigint; value: Uint8Array; streamTime: bigint } | null;
 	};
 	export default host;
 }
@@ -50,7 +50,7 @@ declare module "millrace:plugin/table@0.1.1" {
 }
 
 declare module "millrace:plugin/table-history@0.1.1" {
-	const host: { getAt(key: Uint8Array, time: number): Uint8Array | null };
+	const host: { getAt(key: Uint8Array, time: bigint): Uint8Array | null };
 	export default host;
 }
 
@@ -75,7 +75,7 @@ declare module "millrace:plugin/outputs@0.1.1" {
 }
 
 declare module "millrace:plugin/ordering@0.1.1" {
-	const host: { declareAnyOrder(): void; declareDelay(milliseconds: number): void };
+	const host: { declareAnyOrder(): void; declareDelay(milliseconds: bigint): void };
 	export default host;
 }
 
@@ -87,7 +87,7 @@ declare module "wasi:io/poll@0.2.0" {
 }
 
 declare module "wasi:clocks/monotonic-clock@0.2.0" {
-	const host: { subscribeDuration(nanoseconds: number): import("wasi:io/poll@0.2.0").Pollable };
+	const host: { subscribeDuration(nanoseconds: bigint): import("wasi:io/poll@0.2.0").Pollable };
 	export default host;
 }
 
@@ -105,8 +105,8 @@ declare module "wasi:sockets/ip-name-lookup@0.2.0" {
 
 declare module "wasi:sockets/tcp-create-socket@0.2.0" {
 	export type Waitable = Disposable & { subscribe(): import("wasi:io/poll@0.2.0").Pollable };
-	export type Input = Waitable & { read(length: number): Uint8Array };
-	export type Output = Waitable & { checkWrite(): number; write(bytes: Uint8Array): void };
+	export type Input = Waitable & { read(length: bigint): Uint8Array };
+	export type Output = Waitable & { checkWrite(): bigint; write(bytes: Uint8Array): void };
 	type Socket = Waitable & {
 		startConnect(network: Disposable, address: { tag: string; val: object }): void;
 		finishConnect(): [Input, Output];
