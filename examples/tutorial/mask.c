@@ -11,13 +11,13 @@ const char *plugin_configure(const char *config) {
     double number;
     if (!millrace_config_number(config, "keep", &number) || number < 0 || number > 255) return "`keep`: expected a number of digits";
     keep = number;
-    return NULL;
+    return nullptr;
 }
 
 // A tombstone stays as it is, because a null value has the length 0.
 void plugin_transform(const millrace_record *record) {
     millrace_bytes value = record->value;
-    char *masked = NULL;
+    char *masked = nullptr;
     for (size_t start = 0, end; start < value.length; start = end + 1) {
         for (end = start; end < value.length && '0' <= value.data[end] && value.data[end] <= '9';) end++;
         if (end - start < 13 || end - start <= keep) continue;

@@ -12,8 +12,7 @@
 // The numbers of types.wit and transform.wit.
 enum { KEY = 0, VALUE = 2, HEADERS = 4, TIMESTAMP = 6, WORDS = 8 };
 enum { KEEP, DROP, REJECT, CHANGE = 4, SEVERAL };
-#define NULL_LENGTH UINT32_MAX
-#define UNCHANGED (UINT32_MAX - 1)
+constexpr uint32_t NULL_LENGTH = UINT32_MAX, UNCHANGED = UINT32_MAX - 1;
 
 typedef struct {
     char *data;
@@ -63,7 +62,7 @@ static uint32_t begun;
 
 __attribute__((import_module("millrace:plugin/logging@0.1.1"), import_name("log"))) void millrace_log(int, const char *, size_t);
 
-static _Noreturn void fail(const char *reason) {
+[[noreturn]] static void fail(const char *reason) {
     enum { LEVEL_ERROR = 4 };
     millrace_log(LEVEL_ERROR, reason, strlen(reason));
     abort();
@@ -114,7 +113,7 @@ void millrace_introduce(bool is_client, char *principal, size_t principal_length
 
 const millrace_identity *millrace_caller(void) {
     if (!caller.is_introduced) fail("the caller is known only after plugin_configure has called millrace_use_caller and returned");
-    return caller.is_client ? &caller.identity : NULL;
+    return caller.is_client ? &caller.identity : nullptr;
 }
 
 EXPORT("lifecycle", "configure") void *millrace_configure(char *config, size_t length, millrace_bytes (*context)[2], size_t count) {
@@ -155,7 +154,7 @@ static list *end(char *batch, uint32_t *index, int last) {
 }
 
 static millrace_bytes part(const char *batch, const uint32_t *span) {
-    return span[1] == NULL_LENGTH ? (millrace_bytes){0} : (millrace_bytes){batch + span[0], span[1]};
+    return span[1] == NULL_LENGTH ? (millrace_bytes){} : (millrace_bytes){batch + span[0], span[1]};
 }
 
 static inline const millrace_record *read_record(const char *batch, const uint32_t *index, uint32_t i) {
@@ -253,7 +252,7 @@ EXPORT("evaluate", "evaluate") list *millrace_evaluate(char *calls, size_t lengt
         append(&data, "\n", 1);
     }
     result[0] = (list){data.data, data.length};
-    return end(calls, NULL, 1);
+    return end(calls, nullptr, 1);
 }
 
 // For the other files of the SDK. They set these functions, so that a plugin imports only what it uses.
@@ -270,7 +269,7 @@ void millrace_begin_timer(const millrace_timer *timer, int64_t stream_time) {
     current.stream_time = stream_time;
     current.is_timer = true;
     millrace_set_key(timer->key);
-    millrace_set_value((millrace_bytes){0});
+    millrace_set_value((millrace_bytes){});
     millrace_set_timestamp(timer->time);
     millrace_remove_headers();
 }
@@ -294,7 +293,7 @@ EXPORT("aggregate", "aggregate") list *millrace_aggregate(char *batch, size_t le
     begin();
     for (uint32_t i = 0; i < (count ? count / WORDS : 1); i++) {
         begin_changes();
-        current.undo = NULL;
+        current.undo = nullptr;
         current.has_read_time = false;
         const millrace_record *record = read_record(batch, count ? index : empty, i);
         if (millrace_fire_timer) fire_timers();
@@ -347,11 +346,11 @@ int64_t millrace_stream_time(void) {
 
 millrace_bytes millrace_get(millrace_bytes key) {
     static optional_bytes found;
-    void *before = found.is_some ? found.bytes.items : NULL;
+    void *before = found.is_some ? found.bytes.items : nullptr;
     millrace_use_state();
     millrace_host_get(key.data, key.length, &found);
     free(before);
-    return found.is_some ? (millrace_bytes){found.bytes.items, found.bytes.count} : (millrace_bytes){0};
+    return found.is_some ? (millrace_bytes){found.bytes.items, found.bytes.count} : (millrace_bytes){};
 }
 
 void millrace_put(millrace_bytes key, millrace_bytes value, int64_t expires) {
@@ -369,12 +368,12 @@ void millrace_delete(millrace_bytes key) {
 }
 
 void millrace_scan(millrace_bytes start, millrace_bytes end, bool (*visit)(millrace_bytes, millrace_bytes, void *), void *context) {
-    buffer next = {0};
+    buffer next = {};
     append(&next, start.data, start.length);
     millrace_use_state();
     for (bool continues = true; continues;) {
         list found;
-        millrace_host_scan(next.data, next.length, end.data != NULL, end.data, end.length, 100, &found);
+        millrace_host_scan(next.data, next.length, end.data != nullptr, end.data, end.length, 100, &found);
         continues = found.count;
         for (millrace_bytes *entry = found.items; found.count--; entry += 2) {
             continues = continues && visit(entry[0], entry[1], context);
@@ -419,7 +418,7 @@ static millrace_bytes read_header_part(millrace_bytes *rest) {
         byte = (uint8_t)*rest->data++;
         number |= (byte & 0x7f) << shift;
     }
-    if (number & 1) return (millrace_bytes){0};
+    if (number & 1) return (millrace_bytes){};
     millrace_bytes bytes = {rest->data, number / 2};
     *rest = (millrace_bytes){rest->data + bytes.length, rest->length - bytes.length};
     return bytes;
@@ -478,7 +477,7 @@ static millrace_bytes topic_at(millrace_bytes topics, size_t position) {
         for (stop = start; stop < topics.length && topics.data[stop] != ',';) stop++;
         if (!position--) return (millrace_bytes){topics.data + start, stop - start};
     }
-    return (millrace_bytes){0};
+    return (millrace_bytes){};
 }
 
 millrace_bytes millrace_input(size_t position) { return topic_at(inputs, position); }
@@ -506,12 +505,12 @@ static const char *config_value(const char *json, const char *key) {
 char *millrace_config_text(const char *config, const char *key) {
     static const char escapes[] = "bfnrt\"\\/", meanings[] = "\b\f\n\r\t\"\\/";
     const char *json = config_value(config, key);
-    if (*json++ != '"') return NULL;
-    buffer text = {0};
+    if (*json++ != '"') return nullptr;
+    buffer text = {};
     for (char byte; (byte = *json++) != '"'; append(&text, &byte, 1)) {
         if (byte == '\\' && *json == 'u') {
             // The broker writes only control characters in this way.
-            byte = strtol((char[]){json[3], json[4], 0}, NULL, 16);
+            byte = strtol((char[]){json[3], json[4], 0}, nullptr, 16);
             json += 5;
         } else if (byte == '\\') {
             byte = meanings[strchr(escapes, *json++) - escapes];
@@ -524,6 +523,6 @@ char *millrace_config_text(const char *config, const char *key) {
 bool millrace_config_number(const char *config, const char *key, double *number) {
     const char *json = config_value(config, key);
     if (*json != '-' && (*json < '0' || *json > '9')) return false;
-    *number = strtod(json, NULL);
+    *number = strtod(json, nullptr);
     return true;
 }

@@ -4,11 +4,10 @@
 #ifndef MILLRACE_H
 #define MILLRACE_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
-// Bytes without a terminating zero. `data` is NULL for a null key or value.
+// Bytes without a terminating zero. `data` is nullptr for a null key or value.
 typedef struct {
     const char *data;
     size_t length;
@@ -25,7 +24,7 @@ typedef struct {
     int64_t timestamp;
 } millrace_record;
 
-// Gets the config of the topic file as JSON. Returns NULL, or the reason why the file is refused.
+// Gets the config of the topic file as JSON. Returns nullptr, or the reason why the file is refused.
 const char *plugin_configure(const char *config);
 // Returns true if the record is kept.
 bool plugin_filter(const millrace_record *record);
@@ -36,7 +35,7 @@ void plugin_route(const millrace_record *record);
 // Updates the state. For each result, it changes the record and calls millrace_emit.
 void plugin_aggregate(const millrace_record *record);
 
-// Returns a text at the top level of the config, which the caller may keep or free, or NULL if there is no such text. For lists and tables,
+// Returns a text at the top level of the config, which the caller may keep or free, or nullptr if there is no such text. For lists and tables,
 // add a JSON library to the project.
 char *millrace_config_text(const char *config, const char *key);
 // Reads a number at the top level of the config. Returns false if there is no such number.
@@ -62,7 +61,7 @@ typedef struct {
 // For plugin_configure of a filter or a transform that uses millrace_caller. wit/world.wit needs `export millrace:plugin/caller@0.1.1;`.
 // Each caller then gets instances of its own, and its own results of a view.
 void millrace_use_caller(void);
-// Returns who calls, or NULL if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those
+// Returns who calls, or nullptr if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those
 // records. It traps in plugin_configure, and without millrace_use_caller.
 const millrace_identity *millrace_caller(void);
 
@@ -114,10 +113,10 @@ typedef millrace_bytes millrace_merge(millrace_bytes stored, millrace_bytes valu
 typedef void millrace_visit_window(const millrace_window *window);
 
 // For plugin_configure, which passes its config and returns the result. The table `window` of the config says how records are grouped.
-// `close`, which may be NULL, gets each window that closes, after plugin_aggregate. Its results have the window's last millisecond as their
+// `close`, which may be nullptr, gets each window that closes, after plugin_aggregate. Its results have the window's last millisecond as their
 // timestamp, unless it sets another. If the time has advanced without a record, the record has no key, no value and no headers.
 const char *millrace_use_windows(const char *config, millrace_merge *merge, millrace_visit_window *close);
-// Adds a value to the open windows of a key at this time, and calls `changed`, which may be NULL, with each of them. A null key is the empty
+// Adds a value to the open windows of a key at this time, and calls `changed`, which may be nullptr, with each of them. A null key is the empty
 // one. It rejects the record if the time is negative, if the key has more than 8,000 KiB, or if the record is late and `late` is "reject".
 void millrace_add_to_windows(millrace_bytes key, int64_t time, millrace_bytes value, millrace_visit_window *changed);
 
@@ -153,7 +152,7 @@ millrace_bytes millrace_look_up_at(millrace_bytes key, int64_t time);
 // false or null. A result is valid until the next call of millrace_decode or millrace_encode.
 typedef uint32_t millrace_codec;
 
-// For plugin_configure. Returns NULL, or the reason why the schema is refused. The schema is a JSON object that has "avro" or "protobuf" with
+// For plugin_configure. Returns nullptr, or the reason why the schema is refused. The schema is a JSON object that has "avro" or "protobuf" with
 // the text, and optionally "message", "references" and "id", as wit/codecs.wit describes.
 const char *millrace_parse_schema(const char *schema, millrace_codec *codec);
 // Checks a key or a value. A field of Protobuf that the schema lacks is an error.
@@ -186,7 +185,7 @@ void millrace_declare_delay(int64_t milliseconds);
 // For routers: the partition that Kafka's producers choose for the key, and the one with the number of the record's source.
 #define MILLRACE_BY_KEY UINT32_MAX
 #define MILLRACE_SAME_PARTITION (UINT32_MAX - 1)
-// Returns the position of a topic in the `outputs` of the attachment, or -1 if it is not there or NULL.
+// Returns the position of a topic in the `outputs` of the attachment, or -1 if it is not there or nullptr.
 int millrace_output(const char *topic);
 // Writes the record to an output. Other partitions than the two above are taken modulo the number of partitions.
 void millrace_write(int output, uint32_t partition);

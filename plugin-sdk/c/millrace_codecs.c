@@ -42,7 +42,7 @@ static bool is_accepted(host_result result) {
 static millrace_bytes keep(host_result result) {
     static millrace_bytes last;
     free((void *)last.data);
-    return last = is_accepted(result) ? result.bytes : (millrace_bytes){0};
+    return last = is_accepted(result) ? result.bytes : (millrace_bytes){};
 }
 
 const char *millrace_parse_schema(const char *schema, millrace_codec *codec) {
@@ -50,7 +50,7 @@ const char *millrace_parse_schema(const char *schema, millrace_codec *codec) {
     millrace_host_parse(schema, strlen(schema), &result);
     if (result.is_error) return take_reason(result);
     *codec = result.codec;
-    return NULL;
+    return nullptr;
 }
 
 bool millrace_validate(millrace_codec codec, millrace_bytes bytes) {

@@ -2,6 +2,7 @@
 
 #include "millrace.h"
 
+#include <errno.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -46,7 +47,7 @@ static bool next_element(const char **at, millrace_value *element) {
 
 const millrace_value *millrace_elements(millrace_value value, size_t *count) {
     *count = 0;
-    if (!expect(*value.json == '[', "an argument is not an array")) return NULL;
+    if (!expect(*value.json == '[', "an argument is not an array")) return nullptr;
     millrace_value element;
     for (const char *at = value.json + 1; next_element(&at, &element);) ++*count;
     millrace_value *elements = allocate(*count * sizeof element), *next = elements;
@@ -73,20 +74,19 @@ bool millrace_boolean(millrace_value value) {
 
 int64_t millrace_integer(millrace_value value) {
     char *end;
+    errno = 0;
     int64_t number = strtoll(value.json, &end, 10);
-    // An overflow gives a limit. Clang 14 cannot compile a use of errno with -mbulk-memory.
-    bool fits = (number != INT64_MAX && number != INT64_MIN) || is(value, "9223372036854775807") || is(value, "-9223372036854775808");
-    return expect(fits && end == value.json + value.length, "an argument is not an integer of 64 bits") ? number : 0;
+    return expect(errno != ERANGE && end == value.json + value.length, "an argument is not an integer of 64 bits") ? number : 0;
 }
 
 double millrace_double(millrace_value value) {
-    if (is(value, "\"NaN\"") || is(value, "\"Infinity\"") || is(value, "\"-Infinity\"")) return strtod(value.json + 1, NULL);
+    if (is(value, "\"NaN\"") || is(value, "\"Infinity\"") || is(value, "\"-Infinity\"")) return strtod(value.json + 1, nullptr);
     char *end;
     double number = strtod(value.json, &end);
     return expect(isfinite(number) && end == value.json + value.length, "an argument is not a double") ? number : 0;
 }
 
-static uint32_t hexadecimal(const char *digits) { return strtol((char[]){digits[0], digits[1], digits[2], digits[3], 0}, NULL, 16); }
+static uint32_t hexadecimal(const char *digits) { return strtol((char[]){digits[0], digits[1], digits[2], digits[3], 0}, nullptr, 16); }
 
 // Reads the digits after `\u`, and a second escape if the two are a surrogate pair. Half of a pair becomes U+FFFD.
 static uint32_t read_code_point(const char **at) {
@@ -145,7 +145,7 @@ void millrace_return_double(double value) {
     // 17 digits always identify a double, but would turn 0.1 into 0.10000000000000001.
     for (int digits = 15; digits <= 17; digits++) {
         snprintf(json, sizeof json, "%.*g", digits, value);
-        if (strtod(json, NULL) == value) break;
+        if (strtod(json, nullptr) == value) break;
     }
     return_literal(isfinite(value) ? json : isnan(value) ? "\"NaN\"" : value > 0 ? "\"Infinity\"" : "\"-Infinity\"");
 }

@@ -44,7 +44,7 @@ millrace_origin millrace_record_origin(void) {
     }
     host_origin origin;
     size_t at = millrace_record_index() * sizeof origin;
-    if (millrace_is_timer() || at >= origins.index.length) return (millrace_origin){0};
+    if (millrace_is_timer() || at >= origins.index.length) return (millrace_origin){};
     memcpy(&origin, origins.index.data + at, sizeof origin);
     return (millrace_origin){origins.topics[origin.topic], origin.partition, origin.offset};
 }

@@ -28,17 +28,17 @@ IMPORT("table-history", "get-at") void millrace_host_look_up_at(const char *, si
 static millrace_bytes keep(host_row row) {
     static millrace_bytes last;
     free((void *)last.data);
-    return last = row.is_some ? row.bytes : (millrace_bytes){0};
+    return last = row.is_some ? row.bytes : (millrace_bytes){};
 }
 
 millrace_bytes millrace_look_up(millrace_bytes key) {
-    host_row row = {0};
+    host_row row = {};
     if (key.data) millrace_host_look_up(key.data, key.length, &row);
     return keep(row);
 }
 
 millrace_bytes millrace_look_up_at(millrace_bytes key, int64_t time) {
-    host_result result = {0};
+    host_result result = {};
     if (key.data) millrace_host_look_up_at(key.data, key.length, time, &result);
     if (!result.is_error) return keep(result.row);
     char *reason = strndup(result.reason.data, result.reason.length);
@@ -46,5 +46,5 @@ millrace_bytes millrace_look_up_at(millrace_bytes key, int64_t time) {
     millrace_reject(reason);
     free(reason);
     free((void *)result.reason.data);
-    return keep((host_row){0});
+    return keep((host_row){});
 }

@@ -81,7 +81,7 @@ const char *millrace_use_windows(const char *config, millrace_merge *merge, mill
     merge_values = merge;
     close_window = close;
     millrace_close_windows = close_windows;
-    return NULL;
+    return nullptr;
 }
 
 // Returns the result of a merge, and frees its stored values.

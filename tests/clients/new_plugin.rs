@@ -20,7 +20,7 @@ fn commands(text: &str) -> impl Iterator<Item = &str> {
 /// The languages with the programs that they need.
 pub const LANGUAGES: [(&str, &[&str]); 5] = [
     ("rust", &["cargo"]),
-    ("c", &["clang", "wasm-ld"]),
+    ("c", &["clang-22", "wasm-ld-22"]),
     ("go", &["go"]),
     ("js", &["node", "npx"]),
     ("python", &["python3"]),
@@ -28,7 +28,7 @@ pub const LANGUAGES: [(&str, &[&str]); 5] = [
 
 /// Checks the type hints of a project. Only componentize-py has the modules of the bindings.
 pub const MYPY: &str = r#"venv=$XDG_CACHE_HOME/mypy
-    test -e "$venv/bin/mypy" || { python3 -m venv "$venv" && "$venv/bin/pip" install -q mypy==2.4.1; } &&
+    test -e "$venv/bin/mypy" || { python3 -m venv "$venv" && "$venv/bin/pip" install -q mypy==2.5.0; } &&
     "$venv/bin/mypy" --cache-dir "$venv/cache" --ignore-missing-imports --disallow-untyped-defs plugin.py"#;
 
 /// A broker, and a directory for projects.
@@ -149,7 +149,7 @@ fn every_kind_of_new_plugin_works_in_every_language() {
         for kind in ["filter", "transform", "validate", "route", "aggregate", "function"] {
             let project = author.follows_the_readme(language, kind);
             match language {
-                "js" => author.types("npx --yes --package typescript@5.9.3 tsc", &project),
+                "js" => author.types("npx --yes --package typescript@7.1.2 tsc", &project),
                 "python" => author.types(MYPY, &project),
                 "go" => author.types("go vet ./...", &project),
                 _ => continue,

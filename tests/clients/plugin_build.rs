@@ -43,12 +43,13 @@ fn a_build_replaces_only_a_component_in_its_project() {
 fn a_build_names_the_tool_that_is_missing_or_too_old() {
     for (language, program, script, error, advice) in [
         ("rust", "rustc", "echo 'rustc 1.85.0 (4d91de4e4 2025-02-17)'", "rustc 1.85 is too old", "rustup update"),
-        ("go", "go", "echo 'go version go1.9.8 linux/amd64'", "go 1.9 is too old", "Go 1.24 or later"),
-        ("c", "clang", "exit 1", "clang cannot link for WebAssembly", "wasi-libc"),
-        ("js", "node", "echo v16.20.2", "node 16.20 is too old", "Node.js 18 or later"),
-        ("js", "node", "echo v18.0.0", "npm is missing", "with npm"),
-        ("python", "python3", "echo Python 3.9.2", "python3 3.9 is too old", "Python 3.10 or later"),
-        ("python", "python3", "test $1 = --version && echo Python 3.11.2", "lacks the module venv", "python3-venv"),
+        ("go", "go", "echo 'go version go1.9.8 linux/amd64'", "go 1.9 is too old", "Go 1.27 or later"),
+        ("c", "clang", "echo Debian clang version 14.0.6", "clang 14.0 is too old", "clang-22"),
+        ("c", "clang-22", "test $1 = --version", "clang cannot link for WebAssembly", "wasi-libc"),
+        ("js", "node", "echo v24.11.1", "node 24.11 is too old", "Node.js 26 or later"),
+        ("js", "node", "echo v26.0.0", "npm is missing", "with npm"),
+        ("python", "python3", "echo Python 3.13.2", "python3 3.13 is too old", "Python 3.14 or later"),
+        ("python", "python3", "test $1 = --version && echo Python 3.15.1", "lacks the module venv", "python3-venv"),
     ] {
         let dir = new(language);
         // Another thread's child could inherit a script that this process has open for writing, which then cannot be run.
@@ -66,7 +67,7 @@ fn a_mistake_in_c_is_not_blamed_on_the_tools() {
     let dir = new("c");
     fs::write(dir.path().join("p/plugin.c"), "mistake").expect("a file");
     let said = refused(dir.path(), "XDG_CACHE_HOME", dir.path());
-    assert!(said.contains("clang failed") && !said.contains("install"), "{said}");
+    assert!(said.contains("clang-22 failed") && !said.contains("install"), "{said}");
 }
 
 #[needs(python)]

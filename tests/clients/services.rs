@@ -287,7 +287,7 @@ fn a_missing_grant_and_a_wrong_limit_are_refused_with_the_way_out() {
 fn requests_in_go_javascript_and_python_are_like_those_in_rust() {
     let page = fs::read_to_string(paths::root().join("broker/docs/plugins/http.md")).unwrap();
     for (language, extension, checker) in
-        [("go", "go", "go vet ./..."), ("js", "js", "npx --yes --package typescript@5.9.3 tsc"), ("python", "py", MYPY)]
+        [("go", "go", "go vet ./..."), ("js", "js", "npx --yes --package typescript@7.1.2 tsc"), ("python", "py", MYPY)]
     {
         let Some(author) = Author::new() else { return };
         let project = project(&author, language, extension);

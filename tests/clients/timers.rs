@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
-const TSC: &str = "npx --yes --package typescript@5.9.3 tsc";
+const TSC: &str = "npx --yes --package typescript@7.1.2 tsc";
 
 /// The file for the guests `tests/guests/languages/powers.*`.
 const TOPIC: &str = r#"
@@ -115,7 +115,7 @@ static void fire(const millrace_timer *timer) {
 
 const char *plugin_configure(const char *config) {
     millrace_use_timers(fire);
-    return NULL;
+    return nullptr;
 }
 
 void plugin_aggregate(const millrace_record *record) {

@@ -326,7 +326,7 @@ fn windows_in_go_are_those_of_the_rust_sdk() {
 #[test]
 #[ignore = "its tools are slow: .ci/campaign plugins"]
 fn windows_in_javascript_are_those_of_the_rust_sdk() {
-    check("js", "npx --yes --package typescript@5.9.3 tsc");
+    check("js", "npx --yes --package typescript@7.1.2 tsc");
 }
 
 #[test]

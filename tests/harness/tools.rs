@@ -34,7 +34,7 @@ fn once<T>(cell: &'static Prepared<T>, need: &str, prepare: fn() -> Result<T, St
     cell.get_or_init(prepare).as_ref().unwrap_or_else(|why| panic!("a tool that needs {need} is not ready: {why}"))
 }
 
-/// Returns Java 17 or later, with mvn and javac.
+/// Returns Java 25 or later, with mvn and javac.
 pub fn java() -> &'static Java {
     static CELL: Prepared<Java> = OnceLock::new();
     once(&CELL, "java", prepare_java)

@@ -15,12 +15,13 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed=PATH");
     println!("cargo::rerun-if-env-changed={POSTGRES_18}");
     let may_mount = has_capability(CAP_SYS_ADMIN) && has(&["mount"]);
+    let has_java = has(&["java", "javac", "jar", "keytool", "mvn"]) && is_at_least("javac", "--version", [25, 0]);
     let needs = [
-        ("java", "Java with javac and mvn", has(&["java", "javac", "jar", "keytool", "mvn"])),
-        ("go", "Go", has(&["go"])),
-        ("node", "Node.js with npm", has(&["node", "npm", "npx"])),
+        ("java", "Java 25 with javac and mvn", has_java),
+        ("go", "Go 1.27", has(&["go"]) && is_at_least("go", "version", [1, 27])),
+        ("node", "Node.js 26 with npm", has(&["node", "npm", "npx"]) && is_at_least("node", "--version", [26, 0])),
         ("python", "Python with venv", has(&["python3"]) && succeeds("python3", &["-c", "import ensurepip, venv"])),
-        ("clang", "clang with wasm-ld and wasi-libc", has(&["clang", "wasm-ld"]) && has_wasi_libc()),
+        ("clang", "clang-22 with wasm-ld and wasi-libc", has(&["clang-22", "wasm-ld-22"]) && has_wasi_libc()),
         ("chromium", "Chromium", has(&["chromium"])),
         ("nginx", "nginx", has(&["nginx"])),
         ("kcat", "kcat", has(&["kcat"])),
@@ -83,6 +84,14 @@ fn has_capability(bit: u32) -> bool {
 
 fn succeeds(program: &str, arguments: &[&str]) -> bool {
     Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
+}
+
+/// Returns true if the first number that a program prints is this version or a later one.
+fn is_at_least(program: &str, argument: &str, least: [u32; 2]) -> bool {
+    let Ok(output) = Command::new(program).arg(argument).output() else { return false };
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let mut numbers = printed.split(|it: char| !it.is_ascii_digit()).filter_map(|number| number.parse::<u32>().ok());
+    [numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)] >= least
 }
 
 fn exists(path: &str) -> bool {

@@ -13,7 +13,7 @@ const char *plugin_configure(const char *config) {
     double seconds;
     if (!millrace_config_number(config, "seconds", &seconds) || seconds < 1) return "`seconds`: expected at least 1";
     size = (int64_t)seconds * 1000;
-    return NULL;
+    return nullptr;
 }
 
 // Runs for each record.

@@ -9,7 +9,7 @@ static const char *contains;
 // Runs when a topic file is applied. A reason refuses the file.
 const char *plugin_configure(const char *config) {
     contains = millrace_config_text(config, "contains");
-    return contains ? NULL : "`contains`: expected a text";
+    return contains ? nullptr : "`contains`: expected a text";
 }
 
 // Runs for each record.

@@ -7,7 +7,7 @@
 #include "millrace.h"
 
 // Runs when a topic file is applied. A reason refuses the file.
-const char *plugin_configure(const char *config) { return strcmp(config, "{}") ? "this function takes no config" : NULL; }
+const char *plugin_configure(const char *config) { return strcmp(config, "{}") ? "this function takes no config" : nullptr; }
 
 static void slug(millrace_bytes title, int64_t words) {
     if (words < 1) {

@@ -13,7 +13,7 @@ const char *plugin_configure(const char *config) {
     then = millrace_output(millrace_config_text(config, "then"));
     otherwise = millrace_output(millrace_config_text(config, "otherwise"));
     if (then < 0 || otherwise < 0) return "`then` and `otherwise` must be topics in `outputs`";
-    return contains ? NULL : "`contains`: expected a text";
+    return contains ? nullptr : "`contains`: expected a text";
 }
 
 // Runs for each record.

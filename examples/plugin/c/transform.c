@@ -10,7 +10,7 @@ static const char *suffix;
 // Runs when a topic file is applied. A reason refuses the file.
 const char *plugin_configure(const char *config) {
     suffix = millrace_config_text(config, "suffix");
-    return suffix ? NULL : "`suffix`: expected a text";
+    return suffix ? nullptr : "`suffix`: expected a text";
 }
 
 // Runs for each record.

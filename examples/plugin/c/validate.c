@@ -8,7 +8,7 @@ static double limit;
 
 // Runs when a topic file is applied. A reason refuses the file.
 const char *plugin_configure(const char *config) {
-    return millrace_config_number(config, "limit", &limit) ? NULL : "`limit`: expected a number";
+    return millrace_config_number(config, "limit", &limit) ? nullptr : "`limit`: expected a number";
 }
 
 // Runs for each record.

@@ -15,7 +15,7 @@ static void add(millrace_bytes word) {
 
 const char *plugin_configure(const char *config) {
     millrace_use_caller();
-    return NULL;
+    return nullptr;
 }
 
 void plugin_transform(const millrace_record *record) {

@@ -9,7 +9,7 @@ static const char *suffix;
 
 const char *plugin_configure(const char *config) {
     suffix = millrace_config_text(config, "suffix");
-    return NULL;
+    return nullptr;
 }
 
 static int64_t sum(millrace_value array) {

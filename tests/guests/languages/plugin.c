@@ -22,7 +22,7 @@ static bool contains_is_memmem(void) {
 const char *plugin_configure(const char *config) {
     if (!contains_is_memmem()) return "millrace_contains differs from memmem";
     suffix = millrace_config_text(config, "suffix");
-    return NULL;
+    return nullptr;
 }
 
 static void add_reversed(millrace_bytes rest) {

@@ -34,7 +34,7 @@ const char *plugin_configure(const char *config) {
     millrace_declare_any_order();
     millrace_declare_delay(5);
     millrace_use_timers(fire);
-    return NULL;
+    return nullptr;
 }
 
 void plugin_aggregate(const millrace_record *record) {
@@ -45,7 +45,7 @@ void plugin_aggregate(const millrace_record *record) {
     add_number(millrace_stream_time());
     add_word(millrace_record_origin().topic);
     add_word(millrace_input(0));
-    add_number(millrace_broadcast(0).data != NULL);
+    add_number(millrace_broadcast(0).data != nullptr);
     set_value();
     millrace_emit_to(millrace_output("second"));
 }

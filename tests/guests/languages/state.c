@@ -2,7 +2,7 @@
 
 #include "millrace.h"
 
-const char *plugin_configure(const char *config) { return NULL; }
+const char *plugin_configure(const char *config) { return nullptr; }
 
 static bool take(millrace_bytes key, millrace_bytes value, void *context) {
     millrace_set_key(key);
@@ -14,5 +14,5 @@ static bool take(millrace_bytes key, millrace_bytes value, void *context) {
 
 void plugin_aggregate(const millrace_record *record) {
     if (record->value.data) millrace_put(record->key, record->value, MILLRACE_NEVER);
-    else millrace_scan(record->key, (millrace_bytes){"z", 1}, take, NULL);
+    else millrace_scan(record->key, (millrace_bytes){"z", 1}, take, nullptr);
 }

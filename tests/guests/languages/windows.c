@@ -28,11 +28,11 @@ static void result(const millrace_window *window) {
 
 const char *plugin_configure(const char *config) {
     updates = strstr(config, "\"updates\":true");
-    return millrace_use_windows(config, sum, updates ? NULL : result);
+    return millrace_use_windows(config, sum, updates ? nullptr : result);
 }
 
 void plugin_aggregate(const millrace_record *record) {
     millrace_bytes one = {"1", 1};
-    millrace_add_to_windows(record->key, record->timestamp, one, updates ? result : NULL);
-    if (millrace_contains(record->value, "refused", 7)) millrace_add_to_windows(record->key, -1, one, NULL);
+    millrace_add_to_windows(record->key, record->timestamp, one, updates ? result : nullptr);
+    if (millrace_contains(record->value, "refused", 7)) millrace_add_to_windows(record->key, -1, one, nullptr);
 }

@@ -5,8 +5,8 @@ use crate::tool::{check_version, run};
 use crate::{BuildError, Sources};
 
 pub(crate) fn build(sources: &Sources) -> Result<(), BuildError> {
-    let install = "install Go 1.24 or later: https://go.dev/dl";
-    check_version(sources.command("go").arg("version"), [1, 24], install)?;
+    let install = "install Go 1.27 or later: https://go.dev/dl";
+    check_version(sources.command("go").arg("version"), [1, 27], install)?;
     let mut go = sources.command("go");
     let module = module_path()?;
     go.env("GOOS", "wasip1").env("GOARCH", "wasm");

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-const INSTALL_NODE: &str = "install Node.js 18 or later with npm: https://nodejs.org";
+const INSTALL_NODE: &str = "install Node.js 26 or later with npm: https://nodejs.org";
 
 macro_rules! files {
     ($($name:literal),*) => { &[$(($name, include_str!(concat!("bundler/", $name)))),*] };
@@ -32,7 +32,7 @@ const BUNDLER: &[(&str, &str)] = files![
 ];
 
 pub(super) fn build(sources: &Sources) -> Result<(), BuildError> {
-    check_version(sources.command("node").arg("--version"), [18, 0], INSTALL_NODE)?;
+    check_version(sources.command("node").arg("--version"), [26, 0], INSTALL_NODE)?;
     let source = Language::Js.source_in(&sources.dir).unwrap_or(Language::Js.source());
     let mut node = sources.command("node");
     node.arg(bundler()?.join("build.js")).args([source, &sources.component]);
