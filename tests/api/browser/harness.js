@@ -53,7 +53,7 @@ export const apply = (...texts) =>
 
 /** Waits until a function returns something true, and returns that. For a page, wait for a locator instead. */
 export async function until(what, look) {
-	for (const deadline = Date.now() + PATIENCE; Date.now() < deadline; ) {
+	for (const deadline = Date.now() + PATIENCE; Date.now() < deadline;) {
 		const found = await look();
 		if (found) return found;
 		await new Promise((resolve) => setTimeout(resolve, 100));

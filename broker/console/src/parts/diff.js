@@ -39,7 +39,7 @@ export function diffLines(before, after) {
 	const common = commonLengths(old.slice(head, oldEnd), now.slice(head, nowEnd));
 	/** @type {DiffLine[]} */
 	const lines = [];
-	for (let [i, j] = [0, 0]; i < old.length || j < now.length; ) {
+	for (let [i, j] = [0, 0]; i < old.length || j < now.length;) {
 		if (i < oldEnd === j < nowEnd && old[i] === now[j]) {
 			lines.push({ kind: "same", text: old[i] ?? "", before: ++i, after: ++j });
 		} else if (i < oldEnd && (j >= nowEnd || common(i - head + 1, j - head) >= common(i - head, j - head + 1))) {

@@ -25,7 +25,10 @@ function placeOf({ code, about }) {
 	const { kind, connector, group } = about;
 	const topic = topicOf(about);
 	if (topic && code === "redrive-pending") return ["Open the dead letters", link`/dead-letters/${topic}`];
-	if (topic && (kind === "plugin" || /^(plugin-halted|right-missing|dependent-stopped|field-not-found|rows-withheld)$/.test(code)))
+	if (
+		topic &&
+		(kind === "plugin" || /^(plugin-halted|right-missing|dependent-stopped|field-not-found|rows-withheld)$/.test(code))
+	)
 		return ["Open the plugins", link`/plugins/~topic/${topic}`];
 	if (topic) return ["Open the topic", `${link`/topics/${topic}`}?tab=partitions`];
 	if (connector) return ["Open the connector", link`/connectors/${connector}`];

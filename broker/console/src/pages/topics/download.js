@@ -65,7 +65,7 @@ function asCsv(records) {
 async function collect(url, signal) {
 	/** @type {StoredRecord[]} */
 	const records = [];
-	for (let [cursor, size, skipped] = ["", 0, 0]; ; ) {
+	for (let [cursor, size, skipped] = ["", 0, 0]; ;) {
 		const limit = Math.min(1000, MOST_RECORDS - records.length);
 		/** @type {RecordsAnswer} */
 		const page = await get(withQuery(url, { cursor, limit, max_bytes: 1 << 20 }), { signal });
