@@ -31,7 +31,7 @@ const OPTIONAL =
 const SOCKETS = /(?<= from ")wasi:(sockets\/[a-z-]+|io\/poll|clocks\/monotonic-clock)@0\.2\.\d+/g;
 
 /** A line of the SDKs that take 64-bit integers for numbers. The bindings use BigInt, so such a plugin would trap. */
-const OLD_SDK = /\bnextRandom = \(\) => \w+\.next\(\) \/ 2 \*\* 64/;
+const OLD_SDK = /\bnextRandom = .*\.next\(\) \/ 2 \*\* 64/;
 
 /** The name that the source map gives to the generated entry. */
 const ENTRY = "<entry>";
