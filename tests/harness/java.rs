@@ -13,6 +13,8 @@ use crate::tools::stdout;
 
 /// Programs of the tests run for a short time, so the optimizing compiler would cost more than it saves.
 const SHORT_LIVED: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
+/// The codecs load native code, and Hadoop and Netty use `Unsafe`. Java would warn about both on standard error.
+const NATIVE_ACCESS: [&str; 2] = ["--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"];
 /// Writes errors to standard error.
 const SIMPLE_LOG: &str = "-Dlog4j2.loggerContextFactory=org.apache.logging.log4j.simple.SimpleLoggerContextFactory";
 /// The tools whose classes go into the archive, with their arguments.
@@ -41,8 +43,8 @@ impl Java {
     /// Returns the command `java CLASS` with the jars on the class path.
     pub fn class(&self, jvm: &[&str], class: &str) -> Command {
         let mut command = Command::new("java");
-        command.args(jvm).arg(format!("-Dlog4j2.configurationFile={}", self.log4j.display())).arg("-cp");
-        command.arg(self.class_path()).arg(class);
+        command.args(NATIVE_ACCESS).args(jvm).arg(format!("-Dlog4j2.configurationFile={}", self.log4j.display()));
+        command.arg("-cp").arg(self.class_path()).arg(class);
         command
     }
 
@@ -85,14 +87,14 @@ impl Java {
             command.args(["--bootstrap-server", &broker.bootstrap()]).args(arguments.split(' '));
             stdout(command.stdin(File::open(&input).expect("the input")));
             let loaded = fs::read_to_string(&list).expect("a list of classes");
-            // Newer versions number the classes, anew in each list.
+            // Java numbers the classes, anew in each list.
             let lines = loaded.lines().filter(|line| !line.contains(" source: "));
             let names = lines.map(|line| line.split_once(" id: ").map_or(line, |(name, _)| name));
             classes.extend(names.filter(|name| seen.insert((*name).to_owned())).flat_map(|name| [name, "\n"]));
         }
         fs::write(&list, classes).expect("a file");
         let mut dump = Command::new("java");
-        dump.arg("-Xshare:dump").arg(format!("-XX:SharedClassListFile={}", list.display()));
+        dump.args(NATIVE_ACCESS).arg("-Xshare:dump").arg(format!("-XX:SharedClassListFile={}", list.display()));
         dump.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
         stdout(dump.arg("-cp").arg(self.libs.join("*")));
     }
