@@ -68,13 +68,8 @@ struct ReplicaLabel {
 
 impl Label {
     fn of(name: &str) -> Self {
-        Self { connector: escaped(name) }
+        Self { connector: name.to_owned() }
     }
-}
-
-/// The encoder does not escape the values of labels.
-pub(super) fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 const COUNTERS: [(&str, &str); 5] = [
@@ -123,7 +118,7 @@ impl ConnectorFamilies {
 
     /// Returns the series of an Iceberg table.
     pub fn table(&self, connector: &str, table: &str) -> IcebergMetrics {
-        self.tables.of(escaped(connector), escaped(table))
+        self.tables.of(connector.to_owned(), table.to_owned())
     }
 
     /// Returns the lag of a task of a mirror.
@@ -190,7 +185,7 @@ impl ConnectorFamilies {
 
 impl Collector for ConnectorFamilies {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let labels = |name, task: u32| vec![("connector", escaped(name)), ("task", task.to_string())];
+        let labels = |name: &str, task: u32| vec![("connector", name.to_owned()), ("task", task.to_string())];
         let tasks = lock(&self.balances).clone();
         let balances: Vec<_> = tasks.iter().map(|((name, task), (_, it))| (labels(name, *task), it.get())).collect();
         balance::encode(&mut encoder, "connector", &balances)

@@ -46,8 +46,7 @@ impl TypedMetric for Durations {
 impl EncodeMetric for Durations {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let counts = self.0.buckets.iter().map(|count| count.load(Ordering::Relaxed));
-        // The encoder writes f64::MAX as +Inf.
-        let buckets: Vec<_> = BOUNDS.into_iter().chain([f64::MAX]).zip(counts).collect();
+        let buckets: Vec<_> = BOUNDS.into_iter().chain([f64::INFINITY]).zip(counts).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<NoLabelSet>(self.sum().as_secs_f64(), count, &buckets, None)
     }

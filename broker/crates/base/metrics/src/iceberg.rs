@@ -40,7 +40,6 @@ impl IcebergFamilies {
         GAUGES.iter().zip(&self.0).for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
     }
 
-    /// The caller must escape the names.
     pub(crate) fn of(&self, connector: String, table: String) -> IcebergMetrics {
         IcebergMetrics { families: self.clone(), labels: TableLabels { connector, table } }
     }

@@ -4,7 +4,6 @@
 //! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
 
 use super::balance::{self, BalanceCounter, Labels, RecordBalance};
-use super::connectors::escaped;
 use super::snapshot::{family, gauge};
 use super::{Durations, PluginUsage};
 use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, lock};
@@ -71,8 +70,6 @@ pub struct PluginMetrics {
     faults: BTreeMap<&'static str, Counter>,
     /// They are read for each scrape, so the lag also grows while the plugin is paused or has stopped.
     lags: Mutex<Vec<Weak<PartitionLag>>>,
-    /// The topic or the connector, without the escapes that it has in the label.
-    topic: String,
     label: PluginLabel,
     families: Arc<PluginFamilies>,
 }
@@ -120,9 +117,9 @@ impl PluginMetrics {
 
     /// Returns what the attachment has done so far.
     pub fn usage(&self) -> PluginUsage {
-        let PluginLabel { plugin, stage, attachment, .. } = self.label.clone();
+        let PluginLabel { plugin, topic, stage, attachment } = self.label.clone();
         PluginUsage {
-            topic: self.topic.clone(),
+            topic,
             plugin,
             stage: stage.to_owned(),
             attachment,
@@ -140,7 +137,7 @@ impl PluginMetrics {
         }
     }
 
-    fn new(families: &Arc<PluginFamilies>, topic: &str, label: PluginLabel) -> Self {
+    fn new(families: &Arc<PluginFamilies>, label: PluginLabel) -> Self {
         let [calls, records, kept, changed, dropped, refused, failed, received_bytes, returned_bytes] =
             families.counters.each_ref().map(|family| family.get_or_create_owned(&label));
         Self {
@@ -163,7 +160,6 @@ impl PluginMetrics {
             in_doubt: Mutex::default(),
             lags: Mutex::default(),
             families: Arc::clone(families),
-            topic: topic.to_owned(),
             label,
         }
     }
@@ -276,18 +272,18 @@ impl PluginFamilies {
         attachment: usize,
     ) -> Arc<PluginMetrics> {
         let attachment = u32::try_from(attachment).unwrap_or(u32::MAX);
-        let label = PluginLabel { plugin: plugin.to_owned(), topic: escaped(topic), stage, attachment };
+        let label = PluginLabel { plugin: plugin.to_owned(), topic: topic.to_owned(), stage, attachment };
         let mut live = lock(&self.live);
         if let Some(known) = live.attachments.get(&label).and_then(Weak::upgrade) {
             return known;
         }
-        let metrics = Arc::new(PluginMetrics::new(self, topic, label.clone()));
+        let metrics = Arc::new(PluginMetrics::new(self, label.clone()));
         live.attachments.insert(label, Arc::downgrade(&metrics));
         metrics
     }
 
     pub(super) fn pipeline(self: &Arc<Self>, topic: &str) -> Arc<PipelineMetrics> {
-        let label = [("topic", escaped(topic))];
+        let label = [("topic", topic.to_owned())];
         let mut live = lock(&self.live);
         if let Some(known) = live.pipelines.get(&label).and_then(Weak::upgrade) {
             return known;

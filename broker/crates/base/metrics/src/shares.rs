@@ -1,7 +1,7 @@
 //! What each user holds of the node's shared resources.
 
 use crate::Metrics;
-use crate::snapshot::{Escaped, family, gauge};
+use crate::snapshot::{family, gauge};
 use millrace_shares::Tenants;
 use prometheus_client::metrics::counter::ConstCounter;
 use std::sync::Arc;
@@ -11,11 +11,8 @@ impl Metrics {
     pub fn shares(&self, tenants: Arc<Tenants>) {
         self.sample(move |encoder| {
             let all = tenants.usage();
-            let series = || {
-                all.iter().map(|(user, resource, usage)| {
-                    (vec![("user", Escaped(user)), ("resource", Escaped(resource))], usage)
-                })
-            };
+            let series =
+                || all.iter().map(|(user, resource, usage)| (vec![("user", &**user), ("resource", *resource)], usage));
             let held = series().map(|(labels, usage)| (labels, gauge(usage.held)));
             family(encoder, "millrace_share_held", "What a user holds of a shared resource", held)?;
             let shortages = series().map(|(labels, usage)| (labels, ConstCounter::new(usage.shortages)));

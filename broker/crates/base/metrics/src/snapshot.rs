@@ -5,12 +5,10 @@
 //! existing dashboards and alerts work.
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeLabelSet, EncodeLabelValue, EncodeMetric, LabelValueEncoder,
-};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::TypedMetric;
 use prometheus_client::metrics::gauge::ConstGauge;
-use std::fmt::{self, Write};
+use std::fmt;
 use std::sync::Arc;
 
 /// The most partitions, and the most committed offsets, that have series of their own. Totals include all partitions.
@@ -135,23 +133,6 @@ pub struct ReaderSample {
 /// The name, the labels and the value of a series of a client. The names are valid in Prometheus.
 pub type ClientSample = ((String, Vec<(String, String)>), f64);
 
-/// A label value, escaped for the text format. Clients choose the names of their groups.
-pub(super) struct Escaped<'a>(pub(super) &'a str);
-
-impl EncodeLabelValue for Escaped<'_> {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        for character in self.0.chars() {
-            match character {
-                '"' => encoder.write_str("\\\"")?,
-                '\\' => encoder.write_str("\\\\")?,
-                '\n' => encoder.write_str("\\n")?,
-                other => encoder.write_char(other)?,
-            }
-        }
-        Ok(())
-    }
-}
-
 /// Writes a family of series with fixed values.
 pub(super) fn family<L: EncodeLabelSet, M: EncodeMetric + TypedMetric>(
     encoder: &mut DescriptorEncoder<'_>,
@@ -177,8 +158,8 @@ pub(super) fn gauge(value: u64) -> ConstGauge<i64> {
     ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn labels<'a>(keys: [&'static str; 3], values: &'a [String; 3]) -> Vec<(&'static str, Escaped<'a>)> {
-    keys.into_iter().zip(values.iter().map(|value| Escaped(value))).collect()
+fn labels<'a>(keys: [&'static str; 3], values: &'a [String; 3]) -> Vec<(&'static str, &'a str)> {
+    keys.into_iter().zip(values.iter().map(String::as_str)).collect()
 }
 
 fn offset(offset: i64) -> u64 {
@@ -226,9 +207,7 @@ impl Snapshot {
         let numbers: Vec<String> = self.partitions.iter().map(|it| it.partition.to_string()).collect();
         let each = |value: fn(&PartitionSample) -> u64| {
             let shown = self.partitions.iter().zip(&numbers).take(MOST_SERIES);
-            shown.map(move |(it, number)| {
-                ([("topic", Escaped(&it.topic)), ("partition", Escaped(number))], gauge(value(it)))
-            })
+            shown.map(move |(it, number)| ([("topic", &*it.topic), ("partition", number.as_str())], gauge(value(it))))
         };
         let name = "kafka_topic_partition_current_offset";
         family(encoder, name, "End offset of a partition", each(|it| offset(it.high_watermark)))?;
@@ -245,7 +224,7 @@ impl Snapshot {
         let series = self.problems.iter().flat_map(|(code, subjects)| {
             let subjects =
                 subjects.iter().map(|subject| (subject.as_str(), 1)).chain(subjects.is_empty().then_some(("", 0)));
-            subjects.map(|(subject, value)| ([("code", Escaped(code)), ("subject", Escaped(subject))], gauge(value)))
+            subjects.map(move |(subject, value)| ([("code", *code), ("subject", subject)], gauge(value)))
         });
         let help = "1 for each entry in this node's list of problems";
         family(encoder, "millrace_problems", help, series.take(MOST_SERIES))
@@ -279,7 +258,7 @@ impl Snapshot {
         let help = "1 if the figures of a reader leave out a partition whose leader does not answer";
         family(encoder, "millrace_reader_partial", help, partial)?;
         let holds = each().flat_map(|it| {
-            it.holds.iter().map(move |reason| ((labels(KEYS, &it.names), [("reason", Escaped(reason))]), gauge(1)))
+            it.holds.iter().map(move |reason| ((labels(KEYS, &it.names), [("reason", *reason)]), gauge(1)))
         });
         family(encoder, "millrace_reader_held", "1 for each reason for which a reader is held back", holds)
     }
@@ -290,7 +269,7 @@ impl Snapshot {
         for series in sorted.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let Some(((name, _), _)) = series.first() else { continue };
             let each = series.iter().map(|((_, labels), value)| {
-                let labels: Vec<_> = labels.iter().map(|(key, text)| (key.as_str(), Escaped(text))).collect();
+                let labels: Vec<_> = labels.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
                 (labels, ConstGauge::new(*value))
             });
             family(encoder, name, "Sent by clients", each)?;
@@ -304,8 +283,8 @@ impl Snapshot {
         let numbers: Vec<String> = self.committed.iter().map(|it| it.partition.to_string()).collect();
         let each = || {
             self.committed.iter().zip(&numbers).take(MOST_SERIES).map(|(it, number)| {
-                let group = ("consumergroup", Escaped(&it.group));
-                ([group, ("topic", Escaped(&it.topic)), ("partition", Escaped(number))], it)
+                let group = ("consumergroup", &*it.group);
+                ([group, ("topic", &*it.topic), ("partition", number.as_str())], it)
             })
         };
         let offsets = each().map(|(labels, it)| (labels, gauge(offset(it.offset))));
@@ -330,7 +309,7 @@ impl Collector for Snapshot {
         single(&mut encoder, "millrace_schemas", "Schemas in the schema registry", gauge(schemas))?;
         single(&mut encoder, "millrace_schema_bytes", "Bytes of the schema registry", gauge(bytes))?;
         let each = |value: fn(&(u64, u64)) -> u64| {
-            self.volumes.iter().map(move |(path, space)| ([("directory", Escaped(path))], gauge(value(space))))
+            self.volumes.iter().map(move |(path, space)| ([("directory", path.as_str())], gauge(value(space))))
         };
         family(&mut encoder, "millrace_disk_bytes", "Size of a data directory's volume", each(|space| space.0))?;
         let help = "Free space of a data directory's volume";
