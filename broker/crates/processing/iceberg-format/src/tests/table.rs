@@ -106,6 +106,16 @@ fn a_new_column_cannot_have_the_name_of_a_partition_field() {
 }
 
 #[test]
+fn floats_declare_the_order_that_all_readers_know() {
+    let (bytes, _) = write(&schema_of(&[("a", "double"), ("b", "long"), ("c", "float")]), &Rows::default());
+    let footer = parquet::file::metadata::ParquetMetaDataReader::new().parse_and_finish(&bytes).unwrap();
+    for column in 0..3 {
+        let order = footer.file_metadata().column_order(column);
+        assert!(matches!(order, parquet::basic::ColumnOrder::TYPE_DEFINED_ORDER(_)), "{order:?}");
+    }
+}
+
+#[test]
 fn bounds_of_uuids_also_hold_in_the_order_of_java() {
     let table = new_table(schema_of(&[("id", "uuid")]), "id");
     let signed = |it: u128| ((it >> 64) as i64, it as i64);
