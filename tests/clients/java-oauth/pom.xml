@@ -9,7 +9,7 @@
     <dependency>
       <groupId>no.nav.security</groupId>
       <artifactId>mock-oauth2-server</artifactId>
-      <version>2.1.10</version>
+      <version>6.0.2</version>
     </dependency>
   </dependencies>
 </project>

@@ -5,7 +5,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <spring-boot.version>4.1.1</spring-boot.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
   </properties>
   <!-- Spring Boot with what its starter for Kafka brings, at the versions it goes with. -->
   <dependencyManagement>

@@ -21,8 +21,8 @@
     </dependency>
     <dependency>
       <groupId>io.debezium</groupId>
-      <artifactId>debezium-core</artifactId>
-      <version>3.3.1.Final</version>
+      <artifactId>debezium-connect-plugins</artifactId>
+      <version>3.8.0.Final</version>
     </dependency>
   </dependencies>
 </project>

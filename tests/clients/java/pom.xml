@@ -6,7 +6,7 @@
   <packaging>pom</packaging>
   <properties>
     <kafka.version>4.4.0</kafka.version>
-    <log4j.version>2.25.4</log4j.version>
+    <log4j.version>2.26.1</log4j.version>
   </properties>
   <dependencies>
     <!-- The client, and the broker that referees: what it answers is what Millrace has to answer. -->
@@ -30,11 +30,7 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
-      <!-- A plugin, which runs in the worker and with the clients of the version above. -->
-      <version>4.3.1</version>
-      <exclusions>
-        <exclusion><groupId>org.apache.kafka</groupId><artifactId>*</artifactId></exclusion>
-      </exclusions>
+      <version>${kafka.version}</version>
     </dependency>
     <!-- Without a logging backend the broker would say nothing when it fails. -->
     <dependency>
