@@ -37,7 +37,7 @@ def javascript(release: Release) -> None:
 
 
 def go(release: Release) -> None:
-    files = read(SDK / "go") | licence() | {"go.mod": f"module {GO_MODULE}\n\ngo 1.24\n".encode()}
+    files = read(SDK / "go") | licence() | {"go.mod": f"module {GO_MODULE}\n\ngo 1.27\n".encode()}
     write_tar(release.out / f"millrace-sdk-go-{release.version}.tar.gz", below("millrace-sdk", files), release.level)
 
 
