@@ -5,7 +5,7 @@ A connector has a subclass of `Config` and one of `Source` or `Sink`, and export
 
 After an exception, the broker opens the task again at its saved offsets, unless the exception is `Fatal`.
 
-The bindings are imported only when the broker calls, so a unit test can import a connector in any Python 3.11 or later.
+The bindings are imported only when the broker calls, so a unit test can import a connector in any Python 3.14 or later.
 """
 
 import dataclasses
@@ -22,7 +22,6 @@ from types import NoneType, UnionType
 from typing import (
     Any,
     NewType,
-    TypeVar,
     Union,
     dataclass_transform,
     get_args,
@@ -250,11 +249,8 @@ class Sink:
         """Ends the task."""
 
 
-_C = TypeVar("_C", bound=Config)
-
-
-def source_connector(
-    source: Callable[[_C, Task, Offsets], Source], config: type[_C], *, show_exceptions: bool = False
+def source_connector[C: Config](
+    source: Callable[[C, Task, Offsets], Source], config: type[C], *, show_exceptions: bool = False
 ) -> tuple[type, type]:
     """Makes the exports `Connector, Source` of a plugin.
 
@@ -296,8 +292,8 @@ def source_connector(
     return connector.exports(lambda _max_tasks: 1), Exports
 
 
-def sink_connector(
-    sink: Callable[[_C, Task, Positions], Sink], config: type[_C], *, show_exceptions: bool = False
+def sink_connector[C: Config](
+    sink: Callable[[C, Task, Positions], Sink], config: type[C], *, show_exceptions: bool = False
 ) -> tuple[type, type]:
     """Makes the exports `Connector, Sink` of a plugin.
 

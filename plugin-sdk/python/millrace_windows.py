@@ -6,7 +6,7 @@ They are stored in the state, with keys that begin with `window/`, `sessions/` a
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import millrace
 from componentize_py_types import Err
@@ -16,13 +16,11 @@ try:
 except ImportError:
     raise RuntimeError("windows need `import millrace:plugin/windows@0.1.1;` in wit/world.wit") from None
 
-T = TypeVar("T")
-
 _ENCODER = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 
 
 @dataclass(slots=True)
-class Window(Generic[T]):
+class Window[T]:
     """A window of one key."""
 
     key: bytes
@@ -34,7 +32,7 @@ class Window(Generic[T]):
     value: T
 
 
-class Windows(Generic[T]):
+class Windows[T]:
     """The windows of a plugin, which creates them once, in `configure`. Their values are stored as JSON.
 
     `table` is the table `window` of the config. `merge` combines two values; their order must not matter.

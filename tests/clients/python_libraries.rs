@@ -48,17 +48,17 @@ const LIBRARIES: [[&str; 5]; 10] = [
         "2024-07-01 21:00:00+09:00",
     ],
     ["pytz==2026.6", "import pytz", "pytz.timezone(pytz.country_timezones[text][0])", "FR", "Europe/Paris"],
-    ["PyYAML==6.0.3", "import yaml", "yaml.safe_load(text)", "a: [1, true]", "{'a': [1, True]}"],
+    ["PyYAML==6.0.5", "import yaml", "yaml.safe_load(text)", "a: [1, true]", "{'a': [1, True]}"],
     ["Jinja2==3.1.6", "import jinja2", "jinja2.Template('{{ it | e }}!').render(it=text)", "<a>", "&lt;a&gt;!"],
     [
-        "Markdown==3.11.3",
+        "Markdown==3.11.5",
         "import markdown",
         "markdown.markdown(text, extensions=['extra'])",
         "*a*",
         "<p><em>a</em></p>",
     ],
     [
-        "phonenumberslite==9.0.42",
+        "phonenumberslite==9.0.46",
         "import phonenumbers",
         "phonenumbers.format_number(phonenumbers.parse(text, 'GB'), phonenumbers.PhoneNumberFormat.E164)",
         "020 7946 0018",
@@ -179,13 +179,14 @@ fn a_failed_build_names_the_cause_and_its_place() {
     let Some(author) = Author::new() else { return };
     let cases = [
         (
-            "pydantic==2.14.3",
+            "pydantic==2.14.4",
             "from pydantic import BaseModel",
             "the package pydantic_core has native code",
             "plugin.py:2",
         ),
         ("jsonschema==4.26.0", "import jsonschema", "the package rpds has native code", "plugin.py:2"),
         ("", "def later():\n    import ssl", "lacks the module _ssl of the standard library", "plugin.py:3"),
+        ("", "lazy import ssl", "lacks the module _ssl of the standard library", "plugin.py:2"),
         ("", "import not_listed", "add its package to requirements.txt", "plugin.py:2"),
         ("", "def broken(:", "SyntaxError", "plugin.py:2"),
         ("six=1", "", "pip cannot install the libraries", "requirements.txt"),

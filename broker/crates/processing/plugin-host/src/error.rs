@@ -172,7 +172,7 @@ pub enum AttachError {
     Configure(String),
     /// The plugin needs more memory to start than `limits.memory`.
     #[error(
-        "it needs more memory to start than its limit of {} MiB; raise limits.memory (in Python the interpreter alone takes 13 MiB)",
+        "it needs more memory to start than its limit of {} MiB; raise limits.memory (in Python the interpreter alone takes 14 MiB)",
         .0 >> 20
     )]
     Memory(u64),

@@ -152,7 +152,7 @@ class _Entries:
     def __init__(self, entries: Iterator[_Entry]) -> None:
         self._entries = entries
 
-    def __iter__(self) -> "_Entries":
+    def __iter__(self) -> _Entries:
         return self
 
     def __next__(self) -> _Entry:
@@ -193,7 +193,8 @@ class _Finder(FileFinder):
         base = f"{self.path}/{fullname.rpartition('.')[2]}"
         for path, below in ((f"{base}/__init__.py", [base]), (f"{base}.py", None)):
             if path in _files:
-                loader = _Loader(fullname, path)
+                # The stubs demand `load_module`, which Python 3.15 has removed.
+                loader: Any = _Loader(fullname, path)
                 return spec_from_file_location(fullname, path, loader=loader, submodule_search_locations=below)
         spec = super().find_spec(fullname, target)
         if spec is None and base in _directories:

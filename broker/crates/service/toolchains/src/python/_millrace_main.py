@@ -13,13 +13,17 @@ import ast
 import errno
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from types import ModuleType
 from typing import NoReturn
 
 #: The most frames and characters of an error that are shown.
 _FRAMES, _TEXT = 6, 2000
 _OWN = (files.PROJECT, files.LIBRARIES, files.SHARED, files.STANDARD_LIBRARY, "/world", "/bundled")
+
+
+class _MissingExport(Exception):
+    """The world exports an interface that the plugin does not implement."""
 
 
 def _shown(path: str) -> str:
@@ -66,6 +70,8 @@ def _impossible(error: BaseException) -> tuple[str, str] | None:
 def _explain(error: BaseException) -> tuple[str, str]:
     if impossible := _impossible(error):
         return impossible
+    if isinstance(error, _MissingExport):
+        return str(error), "define it at the top level of plugin.py, or change wit/world.wit"
     text = f"{type(error).__name__}: {error}"[:_TEXT]
     if isinstance(error, ModuleNotFoundError):
         return text, "add its package to requirements.txt, or to `dependencies` in pyproject.toml"
@@ -90,16 +96,24 @@ def _report(error: BaseException) -> None:
         file.write("\n".join([step, cause, *lines, *(f"  at {it}" for it in _place_of_import)]))
 
 
-def _late_imports(node: ast.AST, is_late: bool = False) -> Iterator[ast.Import | ast.ImportFrom]:
-    """Yields the imports in functions, except for those whose failure the function handles."""
-    if isinstance(node, (ast.Import, ast.ImportFrom)) and is_late:
+def _is_lazy(node: ast.Import | ast.ImportFrom, lazy_modules: Container[str]) -> bool:
+    if isinstance(node, ast.ImportFrom):
+        return bool(node.is_lazy) or node.module in lazy_modules
+    return bool(node.is_lazy) or any(alias.name in lazy_modules for alias in node.names)
+
+
+def _late_imports(
+    node: ast.AST, lazy_modules: Container[str], is_late: bool = False
+) -> Iterator[ast.Import | ast.ImportFrom]:
+    """Yields the lazy imports and those in functions, except for those whose failure the function handles."""
+    if isinstance(node, (ast.Import, ast.ImportFrom)) and (is_late or _is_lazy(node, lazy_modules)):
         yield node
     is_late = is_late or isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))
     for child in ast.iter_child_nodes(node):
         if isinstance(node, ast.Try) and child in node.body and any(map(_handles_imports, node.handlers)):
             continue
         if not isinstance(child, ast.expr):
-            yield from _late_imports(child, is_late)
+            yield from _late_imports(child, lazy_modules, is_late)
 
 
 def _handles_imports(handler: ast.ExceptHandler) -> bool:
@@ -108,9 +122,9 @@ def _handles_imports(handler: ast.ExceptHandler) -> bool:
 
 
 def _import_early(module: ModuleType, path: str) -> None:
-    """Runs the imports in the functions of a module, so that they fail now and not for each record."""
+    """Runs the lazy imports of a module and those in its functions, so that they fail now and not for each record."""
     with open(path, "rb") as file:
-        statements = list(_late_imports(ast.parse(file.read())))
+        statements = list(_late_imports(ast.parse(file.read()), vars(module).get("__lazy_modules__", ())))
     for statement in statements:
         names = [alias.name for alias in statement.names]
         try:
@@ -124,7 +138,7 @@ def _import_early(module: ModuleType, path: str) -> None:
             if _impossible(error):
                 _place_of_import.append(place)
                 raise
-            _warn(f"the import at {place} fails when its function is called: {type(error).__name__}: {error}")
+            _warn(f"the import at {place} fails when the plugin needs it: {type(error).__name__}: {error}")
 
 
 def _loaded() -> dict[str, ModuleType]:
@@ -156,17 +170,43 @@ def _refuse_sockets() -> None:
     vars(native)["socket"] = type("socket", (native.socket,), {"__slots__": (), "__init__": refuse})
 
 
-def _is_connector() -> bool:
-    """Returns True for a source or a sink, whose sockets the broker checks against its grants."""
-    return os.path.exists("/world/wit_world/exports/connector.py")
+def _shorten_names(package: ModuleType) -> dict[str, ModuleType]:
+    """Gives the bindings of each interface a name without its package and version, such as `wit_world.imports.logging`.
+
+    componentize-py calls that module `wit_world.imports.millrace.plugin_v0_1.logging`. Returns the modules by their
+    new names. If two packages have an interface of the same name, that of Millrace gets it.
+    """
+    prefix = f"{package.__name__}."
+    names = [name.removeprefix(prefix) for name in sys.modules if name.startswith(prefix)]
+    interfaces: dict[str, ModuleType] = {}
+    for name in sorted(names, key=lambda name: not name.startswith("millrace.")):
+        if not hasattr(module := sys.modules[prefix + name], "__path__"):
+            interfaces.setdefault(name.rpartition(".")[2], module)
+    for name, module in interfaces.items():
+        vars(package).setdefault(name, sys.modules.setdefault(prefix + name, module))
+    return interfaces
+
+
+def _register(plugin: ModuleType, exports: dict[str, ModuleType]) -> None:
+    """Makes each class that is named after an exported interface its implementation, as `FileWatch` for `file-watch`."""
+    for name, bindings in exports.items():
+        title = name.title().replace("_", "")
+        if not hasattr(plugin, title):
+            raise _MissingExport(f"plugin.py has no class {title}, but its world exports {name.replace('_', '-')}")
+        bindings.guest(getattr(plugin, title))
 
 
 def _load() -> ModuleType:
-    if not _is_connector():
+    world = __import__("wit_world")
+    _shorten_names(world.imports)
+    exports = _shorten_names(world.exports)
+    # The broker checks the sockets of a source or a sink against its grants.
+    if "connector" not in exports:
         _refuse_sockets()
     # Its top level tries `poll`, which traps in a broker. socket, asyncio and subprocess import it.
     __import__("selectors")
     plugin, done = __import__("plugin"), _not_by_the_author()
+    _register(plugin, exports)
     while new := {path: it for path, it in _loaded().items() if path.startswith(f"{files.PROJECT}/") and path not in done}:
         done.update(new)
         for path, module in new.items():
@@ -185,7 +225,7 @@ def _load() -> ModuleType:
     return plugin
 
 
-#: The import in a function that has failed. No traceback has it, because the function has not run.
+#: The late import that has failed. No traceback has it, because the plugin has not run it.
 _place_of_import: list[str] = []
 try:
     sys.modules[__name__] = _load()

@@ -1,16 +1,13 @@
 """Prints the `dependencies` of the pyproject.toml in the current directory, one in each line. It runs on the host."""
 
 import sys
-from importlib import import_module
-
-# Python 3.10 has no parser, but its pip has one.
-toml = import_module("tomllib" if sys.version_info >= (3, 11) else "pip._vendor.tomli")
+import tomllib
 
 
 def main() -> None:
     try:
         with open("pyproject.toml", "rb") as file:
-            document = toml.load(file)
+            document = tomllib.load(file)
     except (OSError, ValueError) as error:
         sys.exit(f"pyproject.toml: {error}")
     project = document.get("project", {})

@@ -20,10 +20,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 
-const COMPONENTIZE_PY: &str = "componentize-py==0.25.1";
+const COMPONENTIZE_PY: &str = "componentize-py==0.26.0";
 /// The time zones of a plugin whose project does not list this package.
 const TZDATA: &str = "tzdata==2026.6";
-const INSTALL: &str = "install Python 3.10 or later with venv: https://www.python.org, or `apt install python3-venv`";
+const INSTALL: &str = "install Python 3.14 or later with venv: https://www.python.org, or `apt install python3-venv`";
 const SCRIPTS: [(&str, &str); 3] = [
     ("_millrace_files.py", include_str!("_millrace_files.py")),
     ("_millrace_main.py", include_str!("_millrace_main.py")),
@@ -101,7 +101,7 @@ impl Tool<'_> {
     fn run(&self, module: &str) -> Result<process::Output, BuildError> {
         let program = self.venv.join("bin/componentize-py");
         let mut command = self.sources.command(&program);
-        command.arg("--wit-path").arg(self.wit());
+        command.arg("--wit-path").arg(self.wit()).args(["--bindings-module", "wit_world"]);
         command.args(["componentize", module, "--output", &self.sources.component]);
         // The interpreter sees these as /0 to /3.
         for dir in [Path::new("."), &self.libraries.packages, &self.shared, &self.libraries.work] {
@@ -132,7 +132,7 @@ fn virtual_environment() -> Result<PathBuf, BuildError> {
     if is_installed() {
         return Ok(dir);
     }
-    check_version(Command::new("python3").arg("--version"), [3, 10], INSTALL)?;
+    check_version(Command::new("python3").arg("--version"), [3, 14], INSTALL)?;
     // Without -I, Python would prefer modules in the current directory, such as a venv.py of the project.
     let mut modules = Command::new("python3");
     if !modules.args(["-I", "-c", "import ensurepip, venv"]).output().is_ok_and(|output| output.status.success()) {
