@@ -71,7 +71,7 @@ def write_wheel(
 ) -> None:
     """Writes a wheel for every Python 3, as the Python Packaging User Guide specifies it."""
     name = f"{metadata['Name'].replace('-', '_')}-{metadata['Version']}"
-    common = {"Requires-Python": ">=3.10", "License-Expression": "Apache-2.0", "Description-Content-Type": "text/plain"}
+    common = {"Requires-Python": ">=3.14", "License-Expression": "Apache-2.0", "Description-Content-Type": "text/plain"}
     fields = [("Metadata-Version", "2.4"), *(metadata | common).items(), *(("License-File", it) for it in licences)]
     wheel = f"Wheel-Version: 1.0\nGenerator: millrace\nRoot-Is-Purelib: {str(platforms == ['any']).lower()}\n"
     info = {

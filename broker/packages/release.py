@@ -34,7 +34,7 @@ class Release:
     """The level of compression."""
 
     @staticmethod
-    def of(binary: Path, out: Path, work: Path, level: int) -> "Release":
+    def of(binary: Path, out: Path, work: Path, level: int) -> Release:
         content = binary.read_bytes()
         names = MACHINES.get(int.from_bytes(content[18:20], "little"))
         if not content.startswith(b"\x7fELF") or not names:

@@ -155,7 +155,7 @@ pub fn minio() -> &'static Path {
 /// Returns the archive of Keycloak. Only a campaign needs it.
 pub fn keycloak() -> &'static Path {
     static CELL: Prepared<PathBuf> = OnceLock::new();
-    let archive = || Ok(jars("java-keycloak", "")?.join("keycloak-quarkus-dist-26.4.7.tar.gz"));
+    let archive = || Ok(jars("java-keycloak", "")?.join("keycloak-quarkus-dist-26.8.4.tar.gz"));
     once(&CELL, "java", archive).as_path()
 }
 
@@ -291,8 +291,9 @@ fn prepare_node(folder: &str, scripts: &[&str]) -> Result<PathBuf, String> {
 fn prepare_python(name: &str, requirements: &str) -> Result<PathBuf, String> {
     found("python3")?;
     let requirements = paths::root().join("tests/clients/python").join(requirements);
-    let dir = built(name, std::slice::from_ref(&requirements), |dir| {
-        run(Command::new("python3").args(["-m", "venv"]).arg(dir))?;
+    let dir = built(name, &[requirements.clone(), paths::root().join(".python-version")], |dir| {
+        // pyenv looks for `.python-version` from the current directory upwards.
+        run(Command::new("python3").current_dir(paths::root()).args(["-m", "venv"]).arg(dir))?;
         let mut pip = Command::new(dir.join("bin/pip"));
         run(pip.args(["install", "-q", "--disable-pip-version-check", "-r"]).arg(&requirements))
     })?;

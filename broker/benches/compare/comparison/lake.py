@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -30,7 +29,7 @@ def client(run: Run) -> AbstractContextManager[Service]:
     """Runs `client.py`, with the interpreter in ICEBERG_PYTHON or with a new environment."""
     if not (python := os.environ.get("ICEBERG_PYTHON")):
         python = str(TARGET / "compare/iceberg-venv/bin/python")
-        subprocess.run([sys.executable, "-m", "venv", TARGET / "compare/iceberg-venv"], check=True)
+        subprocess.run([HERE.parents[2] / ".ci/venv", TARGET / "compare/iceberg-venv"], check=True)
         subprocess.run([python, "-m", "pip", "install", "-q", "-r", CLIENTS / "python/iceberg.txt"], check=True)
     command = ["env", f"PYTHONPATH={CLIENTS / 'python'}", python, "-B", str(SOURCES / "client.py")]
     return serving(command, run.scratch / "client.log")

@@ -23,7 +23,7 @@ class Reading(NamedTuple):
     busy_s: float
     log_bytes: float
 
-    def since(self, earlier: "Reading") -> "Reading":
+    def since(self, earlier: Reading) -> Reading:
         return Reading(*(now - then for now, then in zip(self, earlier, strict=True)))
 
 

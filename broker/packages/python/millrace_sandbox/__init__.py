@@ -13,7 +13,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Mapping
 from importlib import metadata
-from typing import Any
+from typing import Any, Self
 
 __all__ = ["Sandbox", "SandboxError", "binary"]
 
@@ -158,7 +158,7 @@ class Sandbox:
             except subprocess.TimeoutExpired:
                 self._process.kill()
 
-    def __enter__(self) -> "Sandbox":  # noqa: PYI034 - Python 3.10 has no Self
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -123,7 +123,7 @@ class Source:
         row = change.row | {"t": datetime.datetime.fromtimestamp(0, datetime.UTC) + change.time * MILLISECOND}
         row |= {"k": PLACEHOLDER} if change.lacks_text else {}
         if self.is_avro:
-            row |= {"n": row["v"], "d": row["d"] and decimal.Decimal(row["d"])}
+            row |= {"n": row["v"], "d": change.row["d"] and decimal.Decimal(change.row["d"])}
         value = row
         if self.kind == "events":
             images = {"before": None, "after": row} if change.is_row else {"before": row, "after": None}

@@ -49,7 +49,7 @@ def content(path: Path) -> bytes:
     try:
         rows = pyarrow.parquet.read_table(path).to_pylist() if path.suffix == ".parquet" else []
         return path.read_bytes() + repr(rows).encode()
-    except (OSError, pyarrow.ArrowInvalid):
+    except OSError, pyarrow.ArrowInvalid:
         return b""
 
 

@@ -42,7 +42,7 @@ class Type:
     number: int
     is_optional: bool = False
     # The fields of a struct, the branches of a union, or as "element" the values of a list or a map.
-    parts: dict[str, "Type"] = field(default_factory=dict)
+    parts: dict[str, Type] = field(default_factory=dict)
     size: int = 0
     scale: int = 0
 
@@ -50,12 +50,12 @@ class Type:
     def column(self) -> str:
         return COLUMNS.get(self.kind, self.kind).format(size=self.size, scale=self.scale)
 
-    def walk(self) -> Iterator["Type"]:
+    def walk(self) -> Iterator[Type]:
         yield self
         for part in self.parts.values():
             yield from part.walk()
 
-    def leaves(self) -> dict[str, "Type"]:
+    def leaves(self) -> dict[str, Type]:
         """Returns the scalars that are in no list and no map, by their paths."""
         found = {name: it for name, it in self.parts.items() if not it.parts}
         for name, part in self.parts.items():

@@ -26,7 +26,7 @@ GROUPS = {"billing": ["orders", "payments", "invoices", "app-log"], "reports": [
 class Account:
     """Each value is unique, and its number grows with time."""
 
-    numbers: "count[int]" = field(default_factory=count)
+    numbers: count[int] = field(default_factory=count)
     # The acknowledged and committed values of each topic.
     written: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
     # How often each group has got each value.

@@ -92,7 +92,7 @@ class Traffic:
     disorder: int
 
     @classmethod
-    def draw(cls, rng: random.Random) -> "Traffic":
+    def draw(cls, rng: random.Random) -> Traffic:
         spans, ticks, disorders = [30_000, 60_000, 120_000], [1, 100, 1000], [0, 0, 1000, 3000, 8000]
         span, (zone, midnight) = rng.choice(spans), rng.choice(MIDNIGHTS)
         begin = int(datetime.datetime.fromisoformat(midnight).timestamp()) * 1000 - span // 2

@@ -71,7 +71,7 @@ class Relation:
 class Query:
     """`unit` is the milliseconds of the shortest window. `source` adds a stream or a table."""
 
-    def __init__(self, rng: random.Random, unit: int, zone: str, source: Callable[["Query", str], Relation]) -> None:
+    def __init__(self, rng: random.Random, unit: int, zone: str, source: Callable[[Query, str], Relation]) -> None:
         self.rng, self.unit, self.zone, self.source = rng, unit, zone, source
         self.ours: list[str] = []
         self.duckdb: list[str] = []
