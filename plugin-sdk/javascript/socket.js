@@ -171,7 +171,7 @@ class Socket {
    */
   #readAcross(findEnd) {
     const parts = [];
-    for (let before = 0; ; ) {
+    for (let before = 0; ;) {
       const part = this.readSome();
       if (part === null) {
         this.close();
@@ -260,7 +260,7 @@ class Socket {
   /** @type {(data: Uint8Array) => void} The stream has room again only when the kernel has all earlier bytes. */
   #send(data) {
     const { output, timeout } = this.#connection;
-    for (let start = 0; ; ) {
+    for (let start = 0; ;) {
       const room = Number(output.checkWrite());
       if (room === 0) {
         if (!becomesReady(output, timeout)) this.#timeOut();
