@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const APICURIO: &str = "2.3.1.Final";
+const APICURIO: &str = "2.6.13.Final";
 const PACKAGES: &str = "'confluent-kafka[avro,json,protobuf]==2.16.2' grpcio-tools==1.86.1";
 
 /// Installs and starts Apicurio Registry. Returns the URL of its implementation of Confluent's API.

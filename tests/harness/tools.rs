@@ -155,7 +155,7 @@ pub fn minio() -> &'static Path {
 /// Returns the archive of Keycloak. Only a campaign needs it.
 pub fn keycloak() -> &'static Path {
     static CELL: Prepared<PathBuf> = OnceLock::new();
-    let archive = || Ok(jars("java-keycloak", "")?.join("keycloak-quarkus-dist-26.8.4.tar.gz"));
+    let archive = || Ok(jars("java-keycloak", "")?.join("keycloak-quarkus-dist-26.7.3.tar.gz"));
     once(&CELL, "java", archive).as_path()
 }
 

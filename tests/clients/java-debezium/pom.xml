@@ -5,6 +5,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
+    <!-- Both connectors share their libraries, so they need a release in which both are available. -->
     <debezium.version>3.6.0.Final</debezium.version>
     <hibernate.version>7.2.19.Final</hibernate.version>
     <!-- The worker has these. A second Jackson could not load the modules of the first. -->

@@ -124,7 +124,7 @@ def measure(o: argparse.Namespace, run: Run) -> None:
         if any(isinstance(broker, Kafka) for broker in singles + clusters):
             subprocess.run([programs.KAFKA, "jars"], check=True)
     except (subprocess.CalledProcessError, FileNotFoundError) as error:
-        sys.exit(f"compare: {error}. It needs cargo, and for Kafka also Java 17 and mvn")
+        sys.exit(f"compare: {error}. It needs cargo, and for Kafka also Java 25 and mvn")
     o.out.parent.mkdir(parents=True, exist_ok=True)
     try:
         workloads.run_all(run, singles, clusters, o.kafka_cluster)

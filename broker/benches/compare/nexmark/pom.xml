@@ -46,6 +46,7 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
+      <!-- The release of the API that Flink brings. -->
       <version>1.7.36</version>
     </dependency>
   </dependencies>

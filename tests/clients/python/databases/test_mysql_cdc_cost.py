@@ -86,7 +86,7 @@ def run_side(side, meter, new_shop):
 
 @benchmark
 def test_the_cost_of_mysql_cdc_beside_debezium(processes):
-    debezium = plugin("debezium-mysql-plugin", "io.debezium:debezium-connector-mysql:3.7.1.Final")
+    debezium = plugin("debezium-mysql-plugin", "io.debezium:debezium-connector-mysql:3.8.0.Final")
     with MySql(processes, "mysql-9", FULL, *ROOMY) as server:
         with Broker(processes, name="measured") as broker:
             broker.start()

@@ -9,7 +9,7 @@
     <dependency>
       <groupId>org.mongodb</groupId>
       <artifactId>bson</artifactId>
-      <version>5.15.0</version>
+      <version>5.17.0</version>
     </dependency>
   </dependencies>
 </project>
