@@ -148,9 +148,9 @@ impl Routes {
     /// Returns the answer for each record.
     pub(crate) fn into_results(self) -> Vec<Result<Vec<Output>, String>> {
         let mut results = vec![Ok(Vec::new()); self.count];
-        for copy in self.copies.chunks_exact(3) {
-            if let Ok(outputs) = &mut results[copy[0] as usize] {
-                outputs.push(Output { topic: copy[1], partition: copy[2] });
+        for &[record, topic, partition] in self.copies.as_chunks().0 {
+            if let Ok(outputs) = &mut results[record as usize] {
+                outputs.push(Output { topic, partition });
             }
         }
         for rejection in self.rejected {

@@ -124,7 +124,14 @@ fn latencies(broker: &Broker, topic: &'static str) -> Vec<Second> {
         longest: times.iter().copied().fold(0.0, f64::max),
         stolen: stolen[1] - stolen[0],
     };
-    times.chunks_exact_mut(RATE as usize).zip(stolen.windows(2)).map(second).collect()
+    times
+        .as_chunks_mut::<{ RATE as usize }>()
+        .0
+        .iter_mut()
+        .map(|times| &mut times[..])
+        .zip(stolen.windows(2))
+        .map(second)
+        .collect()
 }
 
 /// Returns the CPU time that the host took from this virtual machine since its start, in ticks. It is 0 on a physical machine.

@@ -51,7 +51,7 @@ impl Secured {
         files.write(&authorities).unwrap();
         let rotated = files.clone();
         runtime.spawn(async move {
-            for round in 1.. {
+            for round in 1..=usize::MAX {
                 tokio::time::sleep(ROTATION).await;
                 if round % PER_AUTHORITY == 0 {
                     authorities.pop_front();

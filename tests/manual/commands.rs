@@ -31,7 +31,6 @@ struct Help {
 }
 
 impl Help {
-    #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
     fn of(name: &str) -> Self {
         let mut command = Command::new(millrace());
         // With so many columns, no line is wrapped.

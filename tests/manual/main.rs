@@ -28,7 +28,6 @@ fn root() -> PathBuf {
 }
 
 /// Returns the text of a file, whose path begins at the root of the repository.
-#[expect(clippy::panic, reason = "a test fails by panicking")]
 fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("cannot read {path}: {error}"))
 }
@@ -73,7 +72,6 @@ fn source(folder: &str) -> String {
 }
 
 /// Compares the generated part of a page of the reference with this text. With `MILLRACE_BLESS`, replaces it.
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn expect_generated(page: &str, text: &str) {
     let (old, [begin, end]) = (reference(page), GENERATED);
     let (before, after) = (old.split_once(begin).unwrap().0, old.split_once(end).unwrap().1);

@@ -1,5 +1,4 @@
 //! The reference of SQL's functions, from their registry. The result of each example is computed.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::{expect_generated, expect_listed};
 use millrace_sql::{Catalog, FLINK_MEANINGS, FOREIGN_FUNCTIONS, Place, Program, Request, Settings, Source};

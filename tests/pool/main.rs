@@ -3,7 +3,6 @@
 //! `cargo test` runs one program after the other, with one test for each processor. But many of our tests wait, for a
 //! session to expire or for a leader to be elected, while others only compute. The pool starts another job whenever a
 //! processor is idle, so the waiting of one test overlaps with the computing of another.
-#![expect(clippy::print_stderr, reason = "errors go to standard error")]
 
 mod history;
 mod jobs;

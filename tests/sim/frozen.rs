@@ -4,8 +4,6 @@
 //!
 //! `MILLRACE_CRASHES` sets the number of operations, which are evenly spread. `.ci/campaign upgrade` takes all of them.
 
-#![expect(clippy::indexing_slicing, reason = "a missing member of JSON is null")]
-
 use crate::SIMULATION;
 use millrace_tests::{extent, paths, tools};
 use serde_json::Value;

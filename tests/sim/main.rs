@@ -6,13 +6,6 @@
 //!
 //! With `MILLRACE_LOG=millrace=info`, the history includes the log lines of the nodes.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::print_stderr,
-    reason = "in a simulation whatever is not as it should be ends the run"
-)]
-
 mod admin;
 mod audits;
 mod ballast;

@@ -5,8 +5,6 @@
 //! have each kind of work between them.
 //! `MILLRACE_SEED` selects one seed, `MILLRACE_SEEDS` sets the number of seeds for each scenario. `MILLRACE_REPLAY=1` runs every seed twice.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod frozen;
 mod variants;
 

@@ -165,7 +165,7 @@ pub const VARIANTS: &[Variant] = &[
             edit(
                 "broker/crates/cluster/coordinator/src/runtime/partition_log.rs",
                 "epoch: Some(self.epoch), ",
-                "epoch: Some(self.epoch).filter(|_| !BROKEN), ",
+                "epoch: (!BROKEN).then_some(self.epoch), ",
             ),
             edit(
                 "broker/crates/cluster/coordinator/src/runtime/partition_log.rs",

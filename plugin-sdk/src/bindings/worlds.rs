@@ -15,9 +15,9 @@ macro_rules! __export_filter_plugin_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::filter::__export_millrace_plugin_filter_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::filter); const
-        _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
-        =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:filter-plugin:imports and exports")]
+        _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
+        (link_section =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:filter-plugin:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 753] = *
         b"\
@@ -37,8 +37,12 @@ cycle@0.1.1\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0a\x02\x
 \x06\x01@\x01\x05batch\x01\0\x07\x04\0\x06filter\x01\x08\x04\0\x1cmillrace:plugi\
 n/filter@0.1.1\x05\x07\x04\0#millrace:plugin/filter-plugin@0.1.1\x04\0\x0b\x13\x01\
 \0\x0dfilter-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compo\
-nent\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+nent\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Ffilter_plugin")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -61,9 +65,9 @@ macro_rules! __export_transform_plugin_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::transform::__export_millrace_plugin_transform_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::transform);
-        const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
+        const _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:transform-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:transform-plugin:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 783] = *
         b"\
@@ -83,9 +87,13 @@ cycle@0.1.1\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0b\x02\x
 ejected\x06\x04\0\x07changes\x03\0\x07\x01@\x01\x05batch\x01\0\x08\x04\0\x09tran\
 sform\x01\x09\x04\0\x1fmillrace:plugin/transform@0.1.1\x05\x07\x04\0&millrace:pl\
 ugin/transform-plugin@0.1.1\x04\0\x0b\x16\x01\0\x10transform-plugin\x03\0\0\0G\x09\
-producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rus\
-t\x060.61.1";
-        };
+producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.264.0\x10wit-bindgen-rus\
+t\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Ftransform_plugin")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -108,9 +116,9 @@ macro_rules! __export_router_plugin_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::route::__export_millrace_plugin_route_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::route); const
-        _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
-        =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:router-plugin:imports and exports")]
+        _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
+        (link_section =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:router-plugin:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 750] = *
         b"\
@@ -130,8 +138,12 @@ cycle@0.1.1\x05\x04\x02\x03\0\0\x05batch\x02\x03\0\0\x09rejection\x01B\x0a\x02\x
 \x06\x01@\x01\x05batch\x01\0\x07\x04\0\x05route\x01\x08\x04\0\x1bmillrace:plugin\
 /route@0.1.1\x05\x07\x04\0#millrace:plugin/router-plugin@0.1.1\x04\0\x0b\x13\x01\
 \0\x0drouter-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compo\
-nent\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+nent\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Frouter_plugin")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -154,9 +166,9 @@ macro_rules! __export_aggregate_plugin_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::aggregate::__export_millrace_plugin_aggregate_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::aggregate);
-        const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
+        const _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:aggregate-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:aggregate-plugin:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 985] = *
         b"\
@@ -182,8 +194,12 @@ atch\x02\x03\0\x01\x09rejection\x01B\x0b\x02\x03\x02\x01\x06\x04\0\x05batch\x03\
 batch\x01\0\x08\x04\0\x09aggregate\x01\x09\x04\0\x1fmillrace:plugin/aggregate@0.\
 1.1\x05\x08\x04\0&millrace:plugin/aggregate-plugin@0.1.1\x04\0\x0b\x16\x01\0\x10\
 aggregate-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-componen\
-t\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+t\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Faggregate_plugin")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -206,9 +222,9 @@ macro_rules! __export_source_connector_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::source::__export_millrace_plugin_source_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::source); const
-        _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
-        =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:source-connector:imports and exports")]
+        _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
+        (link_section =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:source-connector:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 1361] = *
         b"\
@@ -243,8 +259,12 @@ ected\x0c\x07offsets\x0d\x07idle-msy\x04\0\x06polled\x03\0\x0e\x01j\0\x01\x05\x0
 \x14\x01@\x01\x06stored\x7f\x01\0\x04\0\x05close\x01\x15\x04\0\x1cmillrace:plugi\
 n/source@0.1.1\x05\x0c\x04\0&millrace:plugin/source-connector@0.1.1\x04\0\x0b\x16\
 \x01\0\x10source-connector\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwi\
-t-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+t-component\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Fsource_connector")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -267,8 +287,9 @@ macro_rules! __export_sink_connector_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::sink::__export_millrace_plugin_sink_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::sink); const _
-        : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:sink-connector:imports and exports")]
+        : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe (link_section
+        =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:sink-connector:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 1392] = *
         b"\
@@ -303,9 +324,13 @@ outcome\x09\x06reasons\x04\0\x0bunconfirmed\x03\0\x0a\x01p\x07\x01j\x01\x0c\x01\
 \0\x11\x04\0\x03put\x01\x12\x01@\x01\x05force\x7f\0\x0d\x04\0\x05flush\x01\x13\x01\
 @\0\x01\0\x04\0\x05close\x01\x14\x04\0\x1amillrace:plugin/sink@0.1.1\x05\x0c\x04\
 \0$millrace:plugin/sink-connector@0.1.1\x04\0\x0b\x14\x01\0\x0esink-connector\x03\
-\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-\
-bindgen-rust\x060.61.1";
-        };
+\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.264.0\x10wit-\
+bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Fsink_connector")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -325,9 +350,9 @@ macro_rules! __export_caller_aware_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::caller::__export_millrace_plugin_caller_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::caller); const
-        _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section
-        =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:caller-aware:imports and exports")]
+        _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
+        (link_section =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:caller-aware:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 303] = *
         b"\
@@ -336,9 +361,13 @@ A\x02\x01B\x08\x01ps\x01r\x03\x09principals\x04names\x06groups\0\x04\0\x08identi
 ty\x03\0\x01\x01@\0\0\x7f\x04\0\x06wanted\x01\x03\x01k\x02\x01@\x01\x06client\x04\
 \x01\0\x04\0\x09introduce\x01\x05\x04\0\x1cmillrace:plugin/caller@0.1.1\x05\0\x04\
 \0\"millrace:plugin/caller-aware@0.1.1\x04\0\x0b\x12\x01\0\x0ccaller-aware\x03\0\
-\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bi\
-ndgen-rust\x060.61.1";
-        };
+\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.264.0\x10wit-bi\
+ndgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Fcaller_aware")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -358,9 +387,9 @@ macro_rules! __export_file_watching_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::file_watch::__export_millrace_plugin_file_watch_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::file_watch);
-        const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
+        const _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:file-watching:imports and exports")]
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:file-watching:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 243] = *
         b"\
@@ -368,8 +397,12 @@ macro_rules! __export_file_watching_impl {
 B\x03\x01ps\x01@\0\0\0\x04\0\x0dwatched-files\x01\x01\x04\0\x20millrace:plugin/f\
 ile-watch@0.1.1\x05\0\x04\0#millrace:plugin/file-watching@0.1.1\x04\0\x0b\x13\x01\
 \0\x0dfile-watching\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-compo\
-nent\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+nent\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Ffile_watching")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -392,9 +425,9 @@ macro_rules! __export_function_plugin_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::evaluate::__export_millrace_plugin_evaluate_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::evaluate);
-        const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
+        const _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:function-plugin:imports and exports")]
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:function-plugin:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 732] = *
         b"\
@@ -413,8 +446,12 @@ rejection\x03\0\0\x01p\x01\x01r\x02\x06valuess\x08rejected\x02\x04\0\x07results\
 \0\x03\x01@\x01\x05callss\0\x04\x04\0\x08evaluate\x01\x05\x04\0\x1emillrace:plug\
 in/evaluate@0.1.1\x05\x06\x04\0%millrace:plugin/function-plugin@0.1.1\x04\0\x0b\x15\
 \x01\0\x0ffunction-plugin\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit\
--component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+-component\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Ffunction_plugin")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -434,9 +471,9 @@ macro_rules! __export_self_describing_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::describe::__export_millrace_plugin_describe_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::describe);
-        const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
+        const _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:self-describing:imports and exports")]
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:self-describing:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 1363] = *
         b"\
@@ -468,8 +505,12 @@ ields\x15\x04tags\x09\x06tagged,\x09condition\x06\x05types-\x0doutput-schema\x06
 \x03\01\x01@\0\02\x04\0\x08describe\x013\x04\0\x1emillrace:plugin/describe@0.1.1\
 \x05\0\x04\0%millrace:plugin/self-describing@0.1.1\x04\0\x0b\x15\x01\0\x0fself-d\
 escribing\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.\
-258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Fself_describing")] unsafe
+        extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len
+        .is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -489,8 +530,9 @@ macro_rules! __export_with_help_impl {
         $($path_to_types_root)*::
         exports::millrace::plugin::help::__export_millrace_plugin_help_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::millrace::plugin::help); const _
-        : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:with-help:imports and exports")]
+        : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe (link_section
+        =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:with-help:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 264] = *
         b"\
@@ -498,9 +540,13 @@ macro_rules! __export_with_help_impl {
 A\x02\x01B\x04\x01r\x03\x07summarys\x0dconfig-schemas\x07examples\x04\0\x04page\x03\
 \0\0\x01@\0\0\x01\x04\0\x04help\x01\x02\x04\0\x1amillrace:plugin/help@0.1.1\x05\0\
 \x04\0\x1fmillrace:plugin/with-help@0.1.1\x04\0\x0b\x0f\x01\0\x09with-help\x03\0\
-\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bi\
-ndgen-rust\x060.61.1";
-        };
+\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.264.0\x10wit-bi\
+ndgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Fwith_help")] unsafe extern
+        "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len.is_null()
+        { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]
@@ -521,8 +567,8 @@ macro_rules! __export_self_describing_connector_impl {
         exports::millrace::plugin::describe_connector::__export_millrace_plugin_describe_connector_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*::
         exports::millrace::plugin::describe_connector); const _ : () = { #[rustfmt::skip]
-        #[cfg(target_arch = "wasm32")] #[unsafe (link_section =
-        "component-type:wit-bindgen:0.61.1:millrace:plugin@0.1.1:self-describing-connector:imports and exports")]
+        #[cfg_attr(target_family = "wasm", unsafe (link_section =
+        "component-type:wit-bindgen:0.64.1:millrace:plugin@0.1.1:self-describing-connector:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
         __WIT_BINDGEN_COMPONENT_TYPE : [u8; 916] = *
         b"\
@@ -545,8 +591,12 @@ problem\x03\0\x02\x01ks\x01q\x04\x04read\x01s\0\x05write\x01s\0\x07connect\x01\x
 \0\x0c\x04\0\x08describe\x01\x13\x04\0(millrace:plugin/describe-connector@0.1.1\x05\
 \x03\x04\0/millrace:plugin/self-describing-connector@0.1.1\x04\0\x0b\x1f\x01\0\x19\
 self-describing-connector\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit\
--component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
-        };
+-component\x070.264.0\x10wit-bindgen-rust\x060.64.1";
+        #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
+        "__wit_bindgen_world_millraceX3ApluginX400X2E1X2E1X2Fself_describing_connector")]
+        unsafe extern "C" fn __wit_bindgen_world(len : * mut usize) -> * const u8 { if !
+        len.is_null() { unsafe { * len = __WIT_BINDGEN_COMPONENT_TYPE.len(); } }
+        __WIT_BINDGEN_COMPONENT_TYPE.as_ptr() } }; };
     };
 }
 #[doc(inline)]

@@ -22,9 +22,9 @@ pub fn encrypt(
     out: &mut Vec<u8>,
 ) -> Result<(), &'static str> {
     let random = [millrace::random().to_le_bytes(), millrace::random().to_le_bytes()];
-    let nonce = &random.as_flattened()[..NONCE];
-    let encrypted = cipher.encrypt(nonce.into(), Payload { msg: value.text, aad: path.as_bytes() });
-    let encoded = BASE64_STANDARD.encode([nonce, &encrypted.or(Err("is too long"))?].concat());
+    let nonce: [u8; NONCE] = std::array::from_fn(|at| random.as_flattened()[at]);
+    let encrypted = cipher.encrypt(&nonce.into(), Payload { msg: value.text, aad: path.as_bytes() });
+    let encoded = BASE64_STANDARD.encode([&nonce[..], &encrypted.or(Err("is too long"))?].concat());
     for part in ["\"", PREFIX, id, ":", &encoded, "\""] {
         out.extend_from_slice(part.as_bytes());
     }
@@ -40,7 +40,7 @@ pub fn split(text: &str) -> Result<(&str, &str), &'static str> {
 pub fn decrypt(cipher: &Aes256Gcm, path: &str, encoded: &str, out: &mut Vec<u8>) -> Result<(), &'static str> {
     const FAILED: &str = "cannot be decrypted: it was changed or moved, or the key is wrong";
     let bytes = BASE64_STANDARD.decode(encoded).or(Err(FAILED))?;
-    let (nonce, encrypted) = bytes.split_at_checked(NONCE).ok_or(FAILED)?;
+    let (nonce, encrypted) = bytes.split_first_chunk::<NONCE>().ok_or(FAILED)?;
     let plain = cipher.decrypt(nonce.into(), Payload { msg: encrypted, aad: path.as_bytes() }).or(Err(FAILED))?;
     // Another program may have encrypted it. A repeated name is restored, because nothing else could get the content back.
     if let Err(ValueError::Invalid(_)) = Json::parse(&plain) {

@@ -1,6 +1,6 @@
 //! The plugin `hash-fields`: replaces fields of JSON objects, and keys, by their hashes. `README.md` is its reference.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use millrace::describe::{Action, Description, Field, Help, Part, Property, Replacement};
 use millrace::{Change, NewRecord, Record};
 use sha2::{Digest, Sha256};
@@ -154,7 +154,7 @@ impl Config {
             Some(mac) => mac.clone().chain_update(bytes).finalize().into_bytes(),
             None => Sha256::digest(bytes),
         };
-        format!("{hash:x}")
+        hex::encode(hash)
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
     fn the_old_key_of_a_change_event_is_hashed_like_the_key() {
         let config = millrace::serde_json::from_str(r#"{"record-key":true,"algorithm":"sha256"}"#).unwrap();
         let record = TestRecord::new().key("new").header("a", Some("b")).header(KEY_HEADERS[0], Some("old"));
-        let [new, old] = [b"new", b"old"].map(|key| format!("{:x}", Sha256::digest(key)).into_bytes());
+        let [new, old] = [b"new", b"old"].map(|key| hex::encode(Sha256::digest(key)).into_bytes());
         let expected = NewRecord::new().key(Some(new)).without_headers().header("a", Some(b"b".as_slice()));
         let expected = expected.header(KEY_HEADERS[0], Some(old.as_slice()));
         assert_eq!(hash(&TestBatch::from([record]).record(0), &config), Change::Record(expected));
@@ -191,7 +191,7 @@ mod tests {
         let config = millrace::serde_json::from_str(config).unwrap();
         let run = |record: TestRecord| hash(&TestBatch::from([record]).record(0), &config);
         let row = |a: &str| format!(r#"{{"a":"{a}","b":1}}"#);
-        let hashed = |a: &str| row(&format!("{:x}", Sha256::digest(a)));
+        let hashed = |a: &str| row(&hex::encode(Sha256::digest(a)));
         let with_key = |key: String| NewRecord::new().key(Some(key.into_bytes()));
 
         let event = TestRecord::new().key(row("new")).value(format!(r#"{{"after":{}}}"#, row("new")));

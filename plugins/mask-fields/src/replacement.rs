@@ -3,7 +3,7 @@
 use crate::config::{Mask, Method};
 use crate::scan::types::{Field, Type, Types, field_of};
 use crate::scan::{Json, Kind, Scanner, ValueError};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use sha2::Sha256;
 
 /// The shortest key for a hash, in bytes. A guessed key gives away every value that can be guessed.

@@ -42,8 +42,8 @@ impl Key {
         let mut key = Self { bytes: Vec::new(), layout: Vec::new() };
         for (name, value) in fields {
             key.bytes.extend(serde_json::Value::from(name.as_str()).to_string().bytes());
-            key.bytes.extend(key::without_spaces(value).into_iter().chain([b',']));
-            key.layout.extend(name.bytes().chain([b',']));
+            key.bytes.extend(key::without_spaces(value).into_iter().chain(*b","));
+            key.layout.extend(name.bytes().chain(*b","));
         }
         Some(key)
     }
@@ -139,7 +139,7 @@ pub fn with_earlier_values(row: &[u8], earlier: &[u8]) -> Outcome<Vec<u8>> {
     let (earlier, mut filled) = (Json::parse(earlier).map_err(|error| error.to_string())?, Vec::new());
     json::members(row, &mut |name, text| {
         filled.push(if filled.is_empty() { b'{' } else { b',' });
-        filled.extend(serde_json::Value::from(name).to_string().bytes().chain([b':']));
+        filled.extend(serde_json::Value::from(name).to_string().bytes().chain(*b":"));
         filled.extend(if is_placeholder(text) { earlier.field(name).map_or(&b"null"[..], |it| it.text) } else { text });
     })?;
     filled.push(b'}');

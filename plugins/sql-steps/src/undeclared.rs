@@ -124,7 +124,7 @@ fn is_named(found: &str, name: &str, has_any_case: bool) -> bool {
 
 fn field_of<'a>(object: Json<'a>, name: &str, has_any_case: bool) -> Option<Json<'a>> {
     object.field(name).or_else(|| {
-        let (_, text) = json::other_spelling(Some(object.text).filter(|_| has_any_case)?, name).ok()??;
+        let (_, text) = json::other_spelling(has_any_case.then_some(object.text)?, name).ok()??;
         Json::parse(text).ok()
     })
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// The requests of which Kafka has a version that kafka-protocol lacks, and those that share structs with them.
+/// The requests that replace those of kafka-protocol. Several carry our tagged fields, or share structs with one that does.
 const MESSAGES: &[&str] = &[
     "AddRaftVoter",
     "AlterShareGroupOffsets",
@@ -255,7 +255,7 @@ fn module(file: &str, definition: &Value, shared: &mut BTreeMap<String, String>)
 /// Returns the names and the texts of the generated files.
 pub fn generate(definition: impl Fn(&str) -> Value) -> [(&'static str, String); 2] {
     let shared = &mut BTreeMap::new();
-    let title = "//! The messages of kafka-protocol. Those of which it lacks a version are replaced here.";
+    let title = "//! The messages of kafka-protocol. Some are replaced by ones from Kafka 4.4's definitions.";
     let mut messages = format!("{title}\n{HEAD}{MESSAGES_IMPORTS}");
     for api in MESSAGES {
         let line = format!("api!({api}, {api}Request, {api}Response);");

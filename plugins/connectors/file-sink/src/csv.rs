@@ -149,7 +149,7 @@ impl Table {
                 parts.push(part);
                 rest = after;
             }
-            let name = Some(parts.join("\"")).filter(|_| !parts.is_empty())?;
+            let name = (!parts.is_empty()).then(|| parts.join("\""))?;
             names.push(if self.escapes { unescape(&name).to_owned() } else { name });
             if rest.is_empty() {
                 return Some(names);

@@ -1,7 +1,7 @@
 //! Symmetric signatures of the Standard Webhooks specification, version 1.0.0.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use millrace::connector::Problem;
 use sha2::Sha256;
 

@@ -161,7 +161,7 @@ fn idempotency_key(origin: &str, messages: &[Message<'_>], body: &[u8]) -> Strin
         hash.update(message.offset.to_be_bytes());
         hash.update(message.ordinal.to_be_bytes());
     }
-    let mut key = format!("{:x}", hash.chain_update(body).finalize());
+    let mut key = hex::encode(hash.chain_update(body).finalize());
     key.truncate(32);
     key
 }

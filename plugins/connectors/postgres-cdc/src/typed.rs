@@ -55,7 +55,7 @@ impl ColumnType {
             return self.scalar.write(text, json);
         }
         let is_dollars = text.trim_start_matches('-').starts_with('$') && text.rfind('.') == text.len().checked_sub(3);
-        self.scalar.write(&Some(text).filter(|_| is_dollars).ok_or(UNKNOWN)?.replace(['$', ','], ""), json)
+        self.scalar.write(&is_dollars.then_some(text).ok_or(UNKNOWN)?.replace(['$', ','], ""), json)
     }
 
     /// Appends Debezium's placeholder for a large value that an update has not changed.

@@ -180,7 +180,7 @@ pub fn look(capture: &mut Capture) -> Result<(), Error> {
             let before = std::mem::replace(&mut catalog, Catalog::read_present(config, session, has_inserts)?);
             follow_moves(progress, &before, &catalog);
         }
-        watch.fingerprint = Some(fingerprint).filter(|_| refusals.values().all(|error| !error.retriable));
+        watch.fingerprint = refusals.values().all(|error| !error.retriable).then_some(fingerprint);
         let omissions = omission::tables(config, &catalog, progress, &refusals);
         watch.adopt(catalog, omissions);
     }

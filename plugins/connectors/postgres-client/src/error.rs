@@ -32,7 +32,7 @@ impl PostgresError {
             let text = body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[tag]))?;
             Some(String::from_utf8_lossy(text).chars().take(LONGEST_TEXT).collect::<String>())
         };
-        let parts: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
+        let parts: Vec<_> = (*b"MDH").into_iter().filter_map(field).collect();
         Self::Server { code: field(b'C').unwrap_or_default(), message: parts.join("; ") }
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn log_in(
             exchange(connection, source(uri), "SCRAM-SHA-256", user, &prepared)
         }
         (Mechanism::ScramSha1, Some(user)) => {
-            let digest = format!("{:x}", Md5::digest(format!("{user}:mongo:{password}")));
+            let digest = hex::encode(Md5::digest(format!("{user}:mongo:{password}")));
             exchange(connection, source(uri), "SCRAM-SHA-1", user, &digest)
         }
     };

@@ -145,7 +145,7 @@ fn listed(body: &[u8]) -> Result<(Vec<Object>, Option<String>), String> {
     let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(body))
         .map_err(|error| format!("the response is no listing ({}); check `store.url`", excerpt(&error.to_string())))?;
     let objects = page.contents.into_iter().map(|entry| {
-        let modified = entry.last_modified?.parse::<jiff::Timestamp>().ok()?.as_millisecond();
+        let modified = entry.last_modified?.as_millisecond();
         Some(Object { modified, key: entry.key, size: entry.size?, version: entry.etag?.replace('"', "") })
     });
     let objects = objects.collect::<Option<_>>().ok_or("an entry of the listing has no time, size or ETag")?;

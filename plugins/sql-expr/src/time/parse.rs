@@ -126,7 +126,7 @@ impl<'a> Scanner<'a> {
 
     fn date(&mut self) -> Option<Civil> {
         let year = self.digits(4, 4)?;
-        let separator = [b'-', b'/'].into_iter().find(|separator| self.eat(*separator));
+        let separator = (*b"-/").into_iter().find(|separator| self.eat(*separator));
         let (month, day) = match separator {
             Some(separator) => (self.digits(1, 2).filter(|_| self.eat(separator))?, self.digits(1, 2)?),
             None => (self.digits(2, 2)?, self.digits(2, 2)?),

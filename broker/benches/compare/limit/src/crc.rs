@@ -72,8 +72,8 @@ impl Crc32c {
             u64::from_le_bytes(bytes)
         };
         let mut crc = crc as u64;
-        let mut triples = data.chunks_exact(3 * BLOCK);
-        for triple in &mut triples {
+        let (triples, rest) = data.as_chunks::<{ 3 * BLOCK }>();
+        for triple in triples {
             let (a, rest) = triple.split_at(BLOCK);
             let (b, c) = rest.split_at(BLOCK);
             let (mut crc_b, mut crc_c) = (0, 0);
@@ -84,11 +84,11 @@ impl Crc32c {
             }
             crc = self.past_block(self.past_block(crc) ^ crc_b) ^ crc_c;
         }
-        let mut words = triples.remainder().chunks_exact(8);
-        for w in &mut words {
+        let (words, rest) = rest.as_chunks::<8>();
+        for w in words {
             crc = _mm_crc32_u64(crc, word(w, 0));
         }
-        self.slow(crc as u32, words.remainder())
+        self.slow(crc as u32, rest)
     }
 }
 

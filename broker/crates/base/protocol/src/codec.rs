@@ -1,4 +1,4 @@
-//! Reads and writes the structs of [`messages`](crate::messages) that kafka-protocol lacks.
+//! Reads and writes the structs of [`messages`](crate::messages) that are generated here.
 //!
 //! One declaration gives a struct its decoder, its encoder and its [layout](crate::shape), so the three cannot disagree.
 //! Unknown tagged fields are skipped.

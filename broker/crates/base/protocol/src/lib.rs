@@ -1,5 +1,5 @@
 //! Kafka's wire protocol: frames, headers, versions, error codes, and the structs of messages. Those are
-//! kafka-protocol's, or generated from Kafka's definitions where it lacks a version.
+//! kafka-protocol's, or generated from Kafka's definitions.
 //!
 //! This crate knows neither sockets nor partitions.
 //!

@@ -61,7 +61,7 @@ impl Quorum {
 
     /// Tries the other nodes in turn while the controller is unknown or silent.
     async fn search_controller(&self) {
-        for turn in 0_usize.. {
+        for turn in 0..=usize::MAX {
             let has_controller = self.is_controller() || self.controller().is_some() && self.contact.is_fresh();
             let target = if has_controller { None } else { self.other_target(turn) };
             self.send_until_election(target, Purpose::Search).await;

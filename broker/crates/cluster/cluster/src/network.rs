@@ -277,6 +277,7 @@ impl RaftNetwork<Types> for Connection {
 
 impl Connection {
     /// Sends a snapshot in parts. The other node installs it before it answers the last one.
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn send_snapshot(
         &self,
         vote: Vote,

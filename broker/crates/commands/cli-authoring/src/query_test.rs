@@ -51,7 +51,7 @@ impl QueryFile {
             return Err(CliError::of_path(&path, "the file has no query").next("for a plugin, name its directory"));
         }
         let is_tested = is_file || has_query && topic.plugins.iter().all(|plugin| path_of(plugin).is_none());
-        let dir = path.parent().filter(|dir| *dir != "").unwrap_or(Path::new(".")).to_owned();
+        let dir = path.parent().filter(|dir| !dir.is_empty()).unwrap_or(Path::new(".")).to_owned();
         Ok(is_tested.then_some(Self { path, dir, topic }))
     }
 
@@ -122,7 +122,7 @@ impl QueryTest {
             let mut attached = AttachedQuery::start(file, &bundle, nearby.input_of(&file.topic)?, caller, builtins)?;
             nearby.notes.append(&mut attached.chain.left_out);
             let is_produced = attached.chain.steps.iter().any(|it| it.plugin.stage == Stage::Produce);
-            stored_input = Some(attached.source.clone()).filter(|_| !is_produced);
+            stored_input = (!is_produced).then(|| attached.source.clone());
             TestedQuery::Attached(Box::new(attached))
         };
         Ok(Self { query, left_out: nearby.notes, stored_input, cost: (Duration::ZERO, 0) })

@@ -343,7 +343,7 @@ impl Selection {
 
     /// Adds a step as it is in force, which gets the results of the last plugin.
     fn add_step(&mut self, step: &FileStep) {
-        let internal_topic = Some(step.topic.clone()).filter(|_| step.is_internal());
+        let internal_topic = step.is_internal().then(|| step.topic.clone());
         self.plugins.push(Selected { internal_topic, is_later_step: true, ..Selected::new(&step.plugin, IN_FORCE) });
     }
 

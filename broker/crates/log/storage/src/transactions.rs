@@ -53,8 +53,8 @@ impl AbortedTransaction {
         version.copy_from_slice(&VERSION.to_be_bytes());
         let fields =
             [self.producer_id.get(), self.first_offset.get(), self.last_offset.get(), self.last_stable_offset.get()];
-        for (place, field) in numbers.chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_be_bytes());
+        for (place, field) in numbers.as_chunks_mut().0.iter_mut().zip(fields) {
+            *place = field.to_be_bytes();
         }
         entry
     }

@@ -54,7 +54,7 @@ impl Writer {
 
     /// Holds the next batches for a round, unless one is larger than `max_batch_bytes`.
     pub fn enter_round(&mut self, round: Participant, max_batch_bytes: usize) {
-        self.round = Some(round).filter(|_| !self.has_sent);
+        self.round = (!self.has_sent).then_some(round);
         self.max_batch_bytes = max_batch_bytes;
     }
 

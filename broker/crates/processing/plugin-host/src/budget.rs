@@ -212,7 +212,7 @@ impl Share {
         let budget = &self.budget;
         let more = |used: u64| used.checked_add(bytes).filter(|&used| used <= budget.limit);
         let is_taken =
-            bytes <= self.room() && budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
+            bytes <= self.room() && budget.used.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
         if is_taken {
             self.add(bytes);
         }

@@ -108,7 +108,7 @@ impl InlinePolicy {
         // A tick ends each run well before this. The rest is a stall of the machine, for which no pipeline must pay.
         let took = took.min(100 * ns(QUICK));
         let charge = |until: u64| Some(until.max(now) + 2 * took);
-        _ = budget.used_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charge);
+        _ = budget.used_until.try_update(Ordering::Relaxed, Ordering::Relaxed, charge);
         let debt = (PENALTY * took.saturating_sub(ns(QUICK))).min(ns(PAUSE));
         if debt > 0 && cpu_before.is_some() {
             self.paid_at.fetch_max(paid_at + debt, Ordering::Relaxed);

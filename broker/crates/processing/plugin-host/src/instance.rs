@@ -24,7 +24,7 @@ use crate::windows::zones_for_guest;
 use millrace_plugin_types::{AttachmentOptions, Fault};
 use std::sync::Arc;
 use wasmtime::component::{ComponentType, Func, InstancePre, Lower, TypedFunc};
-use wasmtime::{Store, StoreContextMut, UpdateDeadline};
+use wasmtime::{Store, UpdateDeadline};
 
 /// The name and version of the host, which guests get with their config.
 const HOST: &str = concat!("millrace ", env!("CARGO_PKG_VERSION"));
@@ -224,7 +224,7 @@ pub(crate) fn instantiate<T: Mode>(
     let interrupt = runtime.options.interruption;
     store.limiter(|state| &mut state.as_mut().memory);
     if let Interruption::Epochs { .. } = interrupt {
-        store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
+        store.epoch_deadline_callback(|mut store| {
             store.data_mut().as_mut().tick()?;
             Ok(UpdateDeadline::Continue(1))
         });

@@ -79,7 +79,7 @@ impl Writer {
                 error: ValueError::new(format!("it has no message {name}")),
             })?,
         };
-        let indexes = Some(&indexes[..]).filter(|_| is_protobuf);
+        let indexes = is_protobuf.then(|| &indexes[..]);
         Self::with_frame(registered, indexes.unwrap_or_default(), wire::frame(id, indexes).into())
     }
 

@@ -94,7 +94,7 @@ impl TransactionService {
             producer_id: state.producer_id.0,
             producer_epoch: state.producer_epoch,
             state: state.transaction_state.to_string(),
-            started_ms: Some(state.transaction_start_time_ms).filter(|_| state.transaction_state.as_str() == ONGOING),
+            started_ms: (state.transaction_state.as_str() == ONGOING).then_some(state.transaction_start_time_ms),
             age_ms: None,
             timeout_ms: Some(state.transaction_timeout_ms),
             client: None,

@@ -27,7 +27,9 @@ pub(crate) fn componentize(sources: &Sources, module: &Path) -> Result<(), Build
     let pushed = wit.push_dir(&copy);
     drop(std::fs::remove_dir_all(&copy));
     let component = pushed.and_then(|(package, _)| {
-        embed_component_metadata(&mut module, &wit, wit.select_world(&[package], None)?, StringEncoding::UTF8)?;
+        let world = wit.select_world(&[package], None)?;
+        let has_canonical_names = false;
+        embed_component_metadata(&mut module, &wit, world, StringEncoding::UTF8, has_canonical_names)?;
         // A broker validates the component when it compiles it.
         ComponentEncoder::default().module(&module)?.adapter(ADAPTER_NAME, ADAPTER)?.encode()
     });

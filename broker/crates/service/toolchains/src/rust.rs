@@ -7,8 +7,8 @@ use std::path::Path;
 
 pub(crate) fn build(sources: &Sources) -> Result<(), BuildError> {
     const TARGET: &str = "wasm32-wasip2";
-    let install = "install Rust 1.95 or later: https://rustup.rs, or `rustup update`";
-    check_version(sources.command("rustc").arg("--version"), [1, 95], install)?;
+    let install = "install Rust 1.100 or later: https://rustup.rs, or `rustup update`";
+    check_version(sources.command("rustc").arg("--version"), [1, 100], install)?;
     let libraries = run(sources.command("rustc").args(["--print", "target-libdir", "--target", TARGET]), install)?;
     if !Path::new(libraries.trim()).is_dir() {
         let missing = format!("the Rust toolchain of this directory cannot compile for {TARGET}");

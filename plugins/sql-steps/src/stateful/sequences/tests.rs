@@ -245,7 +245,7 @@ fn compare(stateful: &Stateful, load: Load, seed: u64) -> usize {
         for _ in 0..if load.retracts || load.limit.is_none() { random.below(3) } else { 1 } {
             let disorder = [2, 10, 100][random.below(3)];
             let minute = (100 + number - random.below(disorder)) as i64;
-            let minute = Some(minute).filter(|_| !takes_nulls || random.below(40) > 0);
+            let minute = (!takes_nulls || random.below(40) > 0).then_some(minute);
             changes.push(insertion(row(key, minute, Some(random.below(5) as i64).filter(|amount| *amount > 0))));
         }
 

@@ -19,7 +19,7 @@ pub struct Synonym {
 
 impl Synonym {
     fn new(key: &Key, value: String, source: Source) -> Self {
-        Self { name: key.name, value: Some(value).filter(|_| !key.is_sensitive()), source }
+        Self { name: key.name, value: (!key.is_sensitive()).then_some(value), source }
     }
 }
 

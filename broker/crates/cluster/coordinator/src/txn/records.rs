@@ -105,8 +105,8 @@ fn write_value<'a>(to: &'a mut Writer, txn: &Txn) -> &'a mut Writer {
 /// Writes the tagged fields that do not have their default values.
 fn write_tagged<'a>(to: &'a mut Writer, txn: &Txn) -> &'a mut Writer {
     let ids = [(0, txn.previous_id), (1, txn.next_id)].into_iter().filter(|(_, id)| id.is_some());
-    let version = Some((2, txn.version.level())).filter(|_| txn.version != TxnVersion::V0);
-    let epoch = Some((4, txn.last_epoch.get())).filter(|_| txn.last_epoch != ProducerEpoch::NONE);
+    let version = (txn.version != TxnVersion::V0).then(|| (2, txn.version.level()));
+    let epoch = (txn.last_epoch != ProducerEpoch::NONE).then(|| (4, txn.last_epoch.get()));
     let numbers = version.into_iter().chain(epoch);
     to.tags((ids.clone().count() + numbers.clone().count()) as u32);
     for (tag, id) in ids {

@@ -33,7 +33,7 @@ impl EmptiedBatches {
             if file.read_resident_at(slice.position() + read as u64, headers).ok()? < headers.len() {
                 return None;
             }
-            for header in headers.chunks_exact(HEADER_LEN) {
+            for header in headers.as_chunks::<HEADER_LEN>().0 {
                 let header = BatchHeader::parse(header).ok().filter(|header| header.total_len() == HEADER_LEN)?;
                 batches = Some(Self { last: header.base_offset, end: header.next_offset() });
             }

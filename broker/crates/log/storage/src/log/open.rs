@@ -436,8 +436,8 @@ impl Log {
                 },
                 end: next.unwrap_or(scanned.end),
                 max: Some(scanned.index.max),
-                aborted: Some(AbortedSum::of(&segment.read_plausible_aborted()?))
-                    .filter(|_| !is_as_closed || old.aborted.is_some()),
+                aborted: (!is_as_closed || old.aborted.is_some())
+                    .then_some(AbortedSum::of(&segment.read_plausible_aborted()?)),
                 ..scanned.summary
             };
             segment.change_summary(|known| *known = summary);

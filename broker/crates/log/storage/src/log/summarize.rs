@@ -56,7 +56,7 @@ impl Log {
         let known = segment.health();
         let interval = self.config.index_interval_bytes;
         let is_foreign = known.evidence == Evidence::Absent;
-        self.active.stored = Some(known.summary).filter(|_| known.evidence == Evidence::Recorded);
+        self.active.stored = (known.evidence == Evidence::Recorded).then_some(known.summary);
         let mut summary = match is_usable {
             _ if self.active.size == 0 => Summary::empty(segment.base, interval),
             true => Summary { state: SegmentState::Active, ..known.summary },

@@ -26,7 +26,8 @@ impl Examination {
         let base = self.segment.base;
         let index = read_if_exists(&*self.shared.dir.disk, &self.segment.path(Kind::Index), INDEX_LIMIT)?;
         let index = index.unwrap_or_default();
-        let mut entries = index.chunks_exact(INDEX_ENTRY as usize).map(|entry| parse_index(&padded(entry))).peekable();
+        let (entries, _) = index.as_chunks::<{ INDEX_ENTRY as usize }>();
+        let mut entries = entries.iter().map(|entry| parse_index(&padded(entry))).peekable();
 
         let mut runs = Vec::<Run>::new();
         let mut content = Content::default();

@@ -39,7 +39,7 @@ impl Checks {
 
     /// Returns true if a spot check of this size may be made.
     pub(super) fn spend(&self, bytes: u64) -> bool {
-        self.allowance.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
+        self.allowance.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 }
 

@@ -32,7 +32,7 @@ impl MappedIndex {
     fn new(file: &dyn DiskFile, len: usize, cache: &Arc<FileCache>) -> Option<Self> {
         let charge = len.max(LEAST_CHARGE);
         let take = |used: usize| Some(used + charge).filter(|used| *used <= BUDGET);
-        cache.mapped.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        cache.mapped.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         let Ok(mapping) = file.map(len) else {
             cache.mapped.fetch_sub(charge, Ordering::Relaxed);
             return None;

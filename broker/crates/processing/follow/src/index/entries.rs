@@ -245,7 +245,7 @@ impl Selection<'_> {
         let timestamp = Timestamp::new(row.place.time);
         let entry = IndexEntry { partition: of.partition, key: key.to_vec(), offset, timestamp, bytes: bytes.to_vec() };
         let has_expired = of.checkpoint.is_some_and(|(_, time)| entry.expires().is_some_and(|at| at <= time));
-        Ok(Some(entry).filter(|_| !has_expired))
+        Ok((!has_expired).then_some(entry))
     }
 
     /// Adds the entries whose keys are the same JSON as a key.

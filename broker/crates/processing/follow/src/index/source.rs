@@ -155,7 +155,7 @@ impl EntryDecoder {
             });
             decoded.changes.push(EntryChange { key: indexed.to_vec(), partition, timestamp, value });
         })?;
-        Ok(Some(decoded).filter(|_| !self.lookups.as_ref().is_some_and(Lookups::is_pending)))
+        Ok((!self.lookups.as_ref().is_some_and(Lookups::is_pending)).then_some(decoded))
     }
 
     /// Returns `None` unless the key is typed and fits its schema. It is then indexed as it is stored.

@@ -33,7 +33,7 @@ impl Clock for Machine {
 impl Random for Machine {
     fn fill(&self, into: &mut [u8]) {
         let step = |state: u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-        into.fill_with(|| self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, step).unwrap().to_be_bytes()[0]);
+        into.fill_with(|| self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, step).unwrap().to_be_bytes()[0]);
     }
 }
 

@@ -180,7 +180,7 @@ impl BatchRun<'_> {
         }
         if self.pipeline.is_shadow {
             let stored = Bytes::from(encoded.bytes).slice(HEADER_LEN..);
-            passed.processed.passed_on = Some((stored, encoded.count)).filter(|_| session.typing().passes_types_on());
+            passed.processed.passed_on = session.typing().passes_types_on().then_some((stored, encoded.count));
             decoded.for_display();
             encoded = decoded.encode(session, records.data(), count_of(records), &passed.processed.routes)?;
         }

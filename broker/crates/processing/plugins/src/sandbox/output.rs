@@ -133,7 +133,7 @@ impl Sandbox {
             match output.targets.last_mut().filter(|known| is_copy && targets.iter().all(|it| !known.contains(it))) {
                 Some(known) => known.append(&mut targets),
                 None => {
-                    output.targets.extend(Some(targets).filter(|_| !processed.routes.is_empty()));
+                    output.targets.extend((!processed.routes.is_empty()).then_some(targets));
                     output.results.push(result, trace_of(index)).map_err(StepError::of)?;
                 }
             }

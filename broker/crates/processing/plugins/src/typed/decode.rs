@@ -268,7 +268,7 @@ impl Session {
             if matches!(error, ReadError::UnknownId(_)) && is_stored && !typing.traits.has_dead_letters {
                 let waiting =
                     || TypedError::Waiting(message!("{reason}; the record waits until that schema is imported"));
-                deferred = Some(Some(index).filter(|_| !origins.is_empty()).ok_or_else(waiting)?);
+                deferred = Some((!origins.is_empty()).then_some(index).ok_or_else(waiting)?);
                 break;
             }
             wasted += decoder.json.iter_mut().map(|json| json.drain(..).len()).sum::<usize>();

@@ -275,7 +275,7 @@ impl Protobuf {
     fn options(&mut self, field: &ConnectSchema, element: &ConnectSchema) -> String {
         let is_logical = element.name.starts_with("io.debezium.") && element.notation == Notation::Same;
         let all = [
-            ("connect.name", Some(element.name.clone()).filter(|_| is_logical)),
+            ("connect.name", is_logical.then(|| element.name.clone())),
             ("connect.type", matches!(element.kind, Kind::Int8 | Kind::Int16).then(|| element.kind.name())),
             ("length", element.parameter("length")),
             (ORIGINAL_NAME, field.label.as_ref().map(|_| field.field.clone())),

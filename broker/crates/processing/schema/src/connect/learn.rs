@@ -63,7 +63,7 @@ impl ConnectSchema {
         let root = Hint { schema: original.schema, value: Json::parse(original.json).ok() };
         let mut learner = Learner { parts: Vec::new() };
         learner.add(String::new(), root);
-        let learned = learner.learn(known, value, Some(root).filter(|_| root.schema.kind != Kind::Struct));
+        let learned = learner.learn(known, value, (root.schema.kind != Kind::Struct).then_some(root));
         if learned.size() > MOST_TYPES {
             return Err(ValueError::new(format!("its schema would have more than {MOST_TYPES} fields")));
         }

@@ -42,7 +42,7 @@ impl Binder<'_> {
             Ast::Like { negated, any: false, expr, pattern, escape_char } => {
                 // Flink has no default escape character.
                 let none = Ast::value(ast::Value::SingleQuotedString(String::new()));
-                let default = Some(&none).filter(|_| self.scope.dialect() == Dialect::Flink);
+                let default = (self.scope.dialect() == Dialect::Flink).then_some(&none);
                 (self.call_with("like", &[expr, pattern], escape_char.as_deref().or(default))?, *negated)
             }
             Ast::ILike { negated, any: false, expr, pattern, escape_char } => {

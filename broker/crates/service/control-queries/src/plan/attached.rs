@@ -253,7 +253,7 @@ fn steps(
     let plugin = |(at, step): (usize, &&millrace_sql::Step)| {
         let mut plugin = step_plugin(file, query, step);
         if let Some((_, config)) =
-            config_with(step, Some(&planned.definition).filter(|_| at == 0), reads.filter(|_| at == 0))
+            config_with(step, (at == 0).then_some(&planned.definition), reads.filter(|_| at == 0))
         {
             plugin.config.value = config;
         }

@@ -80,7 +80,7 @@ impl Gates {
             if handshake.password.is_none() {
                 (role, settings.client_auth) = (Role::Nodes(node_names(options)?), ClientAuth::Required);
             }
-            let host = Some(host).filter(|_| settings.checks_name);
+            let host = settings.checks_name.then_some(host);
             let opened = Certificates::open("cluster port".to_owned(), (&settings, role), host, &seams.offload)?;
             handshake.tls = Some(Arc::clone(&opened.endpoint));
             self.certificates.push(opened);

@@ -95,7 +95,7 @@ impl GroupMachine {
 
         let (records, missing) = (round.draft.records, round.plan.missing);
         let begins_revoking = member.current.phase == Phase::Revoking && member.current != before.current;
-        self.expect_streams_member(id, &member_id, Some(&*member).filter(|_| begins_revoking), now);
+        self.expect_streams_member(id, &member_id, begins_revoking.then_some(&*member), now);
         let former = converts.then(|| GroupRecord::Group { group: Arc::clone(id), value: None });
         let reply = Reply::StreamsHeartbeat(Ok(Box::new(StreamsHeartbeatReply { response, missing })));
         Ok(GroupStep::store(former.into_iter().chain(of_group(id, records)).collect(), [(token, reply)]))
