@@ -7,9 +7,10 @@ use parquet::data_type::{
     BoolType, ByteArrayType, DataType, DoubleType, FixedLenByteArrayType, FloatType, Int32Type, Int64Type,
 };
 use parquet::errors::{ParquetError, Result};
-use parquet::file::properties::WriterProperties;
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use parquet::schema::types::Type;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The bytes of JSON after which a row group ends. Its cells need up to four times as much memory.
@@ -25,8 +26,12 @@ pub fn parquet(columns: &Columns, lines: &[u8]) -> Result<Vec<u8>> {
     let ordered = columns.ordered();
     let fields = ordered.iter().map(|&(name, kind)| field(name, kind).map(Arc::new)).collect::<Result<_>>()?;
     let schema = Type::group_type_builder("record").with_fields(fields).build()?;
-    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-    let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.into())?;
+    let mut properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
+    // NaN has no place between the bounds of a column, so a reader that trusts them would skip rows that match.
+    for name in columns_with_nan(&ordered, lines).map_err(ParquetError::General)? {
+        properties = properties.set_column_statistics_enabled(name.into(), EnabledStatistics::None);
+    }
+    let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.build().into())?;
     let mut lines = lines.split_inclusive(|byte| *byte == b'\n').peekable();
     while lines.peek().is_some() {
         let (rows, cells) = next_row_group(columns, &mut lines).map_err(ParquetError::General)?;
@@ -38,7 +43,29 @@ pub fn parquet(columns: &Columns, lines: &[u8]) -> Result<Vec<u8>> {
         }
         group.close()?;
     }
-    file.into_inner()
+    let mut bytes = file.into_inner()?;
+    parquet_footer::declare_type_defined_orders(&mut bytes, ordered.len());
+    Ok(bytes)
+}
+
+/// Returns the names of the columns of floats in which a line has NaN.
+fn columns_with_nan<'a>(columns: &[(&'a str, Kind)], lines: &[u8]) -> Result<BTreeSet<&'a str>, String> {
+    let floats = columns.iter().filter(|(_, kind)| matches!(kind, Kind::Float(_)));
+    let floats: BTreeSet<_> = floats.map(|(name, _)| *name).collect();
+    let mut found = BTreeSet::new();
+    if floats.is_empty() {
+        return Ok(found);
+    }
+    for line in lines.split_inclusive(|byte| *byte == b'\n') {
+        each_field(line, |name, json| {
+            // JSON has NaN only as a string.
+            if json.starts_with('"') && columns::float(json).is_some_and(f64::is_nan) {
+                found.extend(floats.get(name));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(found)
 }
 
 fn field(name: &str, kind: Kind) -> Result<Type> {

@@ -205,3 +205,22 @@ fn the_schema_of_the_records_gives_the_columns_and_each_schema_has_its_own_objec
     let typed = "{total: -1.50, raw: [0, 255], n: null, day: 1970-01-02, at: 1970-01-01 00:00:00.000001 +00:00}";
     assert_eq!(found, [typed, r#"{total: "many"}"#]);
 }
+
+#[test]
+fn floats_declare_the_order_that_all_readers_know_and_have_no_bounds_beside_nan() {
+    use parquet::basic::ColumnOrder;
+    use parquet::file::metadata::ParquetMetaDataReader;
+    let fields =
+        br#"{"fields":[{"field":"a","type":"double"},{"field":"b","type":"string"},{"field":"c.d","type":"float"}]}"#;
+    let columns = columns::Columns::from_schema(&[], false).unwrap();
+    let columns = columns.with_fields(schema::fields(fields).unwrap()).unwrap();
+    let lines = concat!(r#"{"a":1.5,"b":"NaN","c.d":1.5}"#, "\n", r#"{"a":"Infinity","c.d":"NaN"}"#, "\n");
+    let file = bytes::Bytes::from(encode::parquet(&columns, lines.as_bytes()).unwrap());
+
+    let footer = ParquetMetaDataReader::new().parse_and_finish(&file).unwrap();
+    for (column, has_bounds) in [true, true, false].into_iter().enumerate() {
+        let order = footer.file_metadata().column_order(column);
+        assert!(matches!(order, ColumnOrder::TYPE_DEFINED_ORDER(_)), "{order:?}");
+        assert_eq!(footer.row_group(0).column(column).statistics().is_some(), has_bounds, "column {column}");
+    }
+}

@@ -218,25 +218,8 @@ impl ParquetWriter {
         let offsets = self.file.flushed_row_groups().iter().filter_map(|it| it.file_offset());
         file.split_offsets = offsets.map(i64::cast_unsigned).collect();
         let mut bytes = self.file.into_inner().map_err(unwritable)?.into_boxed_slice();
-        declare_type_defined_orders(&mut bytes, self.columns.writers.len());
+        parquet_footer::declare_type_defined_orders(&mut bytes, self.columns.writers.len());
         file.size = bytes.len() as u64;
         Ok((bytes.into(), file))
-    }
-}
-
-/// Declares the order of its type for each column of a finished file, which is the order that our statistics follow.
-///
-/// For floats, the `parquet` crate declares IEEE 754's total order and has no option. Some readers refuse such a file, and others ignore
-/// its statistics.
-fn declare_type_defined_orders(file: &mut [u8], columns: usize) {
-    /// Two values of the union `ColumnOrder` in Thrift's compact protocol.
-    const TYPE_DEFINED: [u8; 3] = [0x1c, 0, 0];
-    const TOTAL: [u8; 3] = [0x2c, 0, 0];
-    /// The orders are the footer's last field. Its stop byte, its length and the magic follow.
-    const AFTER_ORDERS: usize = 1 + 4 + 4;
-    let end = file.len().saturating_sub(AFTER_ORDERS);
-    let (_, orders) = file.get_mut(..end).unwrap_or_default().as_rchunks_mut::<3>();
-    for order in orders.iter_mut().rev().take(columns).filter(|it| **it == TOTAL) {
-        *order = TYPE_DEFINED;
     }
 }
