@@ -92,9 +92,13 @@ impl Outbox {
         let levels = [("warn", Some(Level::Warn)), ("error", Some(Level::Error)), ("fatal", None)];
         // An expanded payload is copied as it is, with its nulls.
         keys.choice("table.json.payload.null.behavior", &[("ignore", ()), ("optional_bytes", ())])?;
+        let requires_additional =
+            keys.choice("table.field.additional.missing", &[("error", true), ("ignore", false)])?;
+        // Debezium 3.3 has this key instead.
+        let errors_on_missing = keys.flag("table.fields.additional.error.on.missing")?;
         Ok(Self {
             columns: Columns::read(keys)?,
-            requires_additional: keys.flag("table.fields.additional.error.on.missing")?.unwrap_or(true),
+            requires_additional: requires_additional.or(errors_on_missing).unwrap_or(true),
             expands_payload: keys.flag("table.expand.json.payload")?.unwrap_or(false),
             makes_tombstones: keys.flag("route.tombstone.on.empty.payload")?.unwrap_or(false),
             quotes_keys: keys.flag("quoted.keys")?.unwrap_or(false),

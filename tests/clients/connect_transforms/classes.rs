@@ -209,7 +209,7 @@ fn the_outbox_router_makes_the_events_that_debezium_makes() {
         "",
         " route.tombstone.on.empty.payload=true table.field.event.key=n table.field.event.id=aggregateid",
         " table.field.event.payload=n table.fields.additional.placement=type:header:eventType,n:header",
-        " table.fields.additional.placement=missing:header table.fields.additional.error.on.missing=false",
+        " table.fields.additional.placement=missing:header table.field.additional.missing=ignore",
     ];
     let configs = configs.map(|keys| format!("type=io.debezium.transforms.outbox.EventRouter{keys}"));
     compare(tools::transforms(), true, &Vec::from_iter(configs.iter().map(|it| (it.as_str(), records.clone()))));

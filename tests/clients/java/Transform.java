@@ -52,8 +52,6 @@ public class Transform {
     static UnaryOperator<SourceRecord> transform(JsonNode node) throws Exception {
         Map<String, String> config = JSON.convertValue(node, Map.class);
         config.values().removeIf(String::isEmpty);
-        // The plugin has the key of Debezium 3.3, which later releases ignore.
-        if ("false".equals(config.remove("table.fields.additional.error.on.missing"))) config.put("table.field.additional.missing", "ignore");
         String type = config.remove("type"), condition = config.remove("predicate");
         var transform = (Transformation<SourceRecord>) Class.forName(type.contains(".") ? type : PACKAGE + type).getConstructor().newInstance();
         transform.configure(config);
