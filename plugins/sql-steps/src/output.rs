@@ -158,7 +158,7 @@ impl Writer {
             }
             Self::Rows { port, key: Some(key), mini_batch: Some(_), .. } if changes.len() > 1 => {
                 let mut batch = MiniBatch::new(*port, key, changes.len());
-                changes.iter().for_each(|change| batch.insert(&change.row, None, out));
+                changes.iter().for_each(|change| batch.insert(&change.row, None, None, out));
             }
             _ => {
                 for change in &changes {

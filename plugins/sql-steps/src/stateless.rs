@@ -1,7 +1,7 @@
 //! A step without state.
 
 use crate::input::{RowSource, is_of_caller};
-use crate::mini_batch::{MiniBatch, Stragglers};
+use crate::mini_batch::MiniBatch;
 use crate::operators::Operators;
 use crate::output::{self, Inherited, Writer, Written, has_later_steps};
 use crate::tombstones::Tombstones;
@@ -22,7 +22,6 @@ pub struct StatelessStep {
     ticks: bool,
     sets_time: bool,
     lists_fields: bool,
-    stragglers: Stragglers,
 }
 
 impl StatelessStep {
@@ -45,7 +44,6 @@ impl StatelessStep {
             lists_fields: matches!(&config.output, Output::Results(Results { value: ResultPart::Object(members), .. })
                 if members.iter().all(|member| matches!(member, Member::Field(..)))),
             sets_time,
-            stragglers: Stragglers::default(),
             ticks: has_own_times && has_later_steps(&config.output) && !config.any_order,
             source: RowSource::new(&config),
             operators: Operators::before(&config)?,
@@ -133,23 +131,23 @@ impl StatelessStep {
     /// gets further ones only while all records are in one period. No window closes meanwhile, so the same rows are late.
     fn gather(&self, batch: &Batch, mut open: MiniBatch, period: i64, answers: &mut Answers) {
         let (mut results, mut outcomes, mut current) = (Vec::new(), Vec::with_capacity(batch.len()), 0..0);
-        let mut latest = self.stragglers.latest_time(batch);
         for record in batch.records() {
             let (delta, time, first) =
                 (self.source.read(&record, &self.operators), self.time_of(&record), results.len());
             if let Some(time) = time.filter(|time| !current.contains(time)) {
                 let start = time - time % period;
                 // All times before 1970 have the timestamp 0.
-                let can_share = start > 0 && !latest.is_straggler(time, record.timestamp());
-                current = if can_share { start..start.saturating_add(period) } else { 0..0 };
+                current = if start > 0 { start..start.saturating_add(period) } else { 0..0 };
                 open.close(&results);
             }
             let outcome = delta.map(|delta| {
-                delta.changes.iter().for_each(|change| open.insert(&change.row, delta.timestamp, &mut results));
+                let offset = record.origin().map(|origin| origin.offset);
+                for change in &delta.changes {
+                    open.insert(&change.row, delta.timestamp, offset, &mut results);
+                }
             });
             outcomes.push((outcome, time, first..results.len()));
         }
-        self.stragglers.remember(latest);
         let last = outcomes.iter().filter_map(|(outcome, time, _)| time.filter(|_| outcome.is_ok())).max();
         for (outcome, time, own) in outcomes {
             // Within a period, only the last time needs a tick.

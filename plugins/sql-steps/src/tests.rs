@@ -1,6 +1,7 @@
 //! Chains of steps without state: tombstones, the caller, function plugins, and updates of which a part fails.
 
 use crate::input::{ARGUMENTS_HEADER, Delta, RESULTS_HEADER};
+use crate::mini_batch::ROW_SOURCES_HEADER;
 use crate::output::{Inherited, Writer};
 use crate::rows::{self, RowChange};
 use crate::{Outcome, StatelessStep, Written};
@@ -202,21 +203,27 @@ fn the_changes_of_one_key_stay_in_one_record_however_many_keys_an_update_has() {
 }
 
 #[test]
-fn rows_far_behind_their_partition_share_no_record() {
+fn a_mini_batch_names_the_sources_of_its_further_rows() {
     let output = Output::Rows { port: 0, key: Some(vec![KEY]), splits: false, mini_batch: Some(1000) };
     let input = Input::Record(vec![RecordPart::Key(Encoding::Text)]);
     let config = serde_json::json!({
         "input": input, "before": [], "after": [], "output": output, "grace": 0, "any_order": true
     });
     let step = StatelessStep::new(serde_json::from_value(config).unwrap()).unwrap();
-    let written_records = |partition, timestamp| {
-        let record =
-            |offset| TestRecord::new().key("a").value("{}").timestamp(timestamp).origin("in", partition, offset);
-        let answers = TestBatch::from([0, 1, 2].map(record)).transform(|batch, changes| step.transform(batch, changes));
-        answers.iter().filter(|answer| matches!(answer, Change::Record(_))).count()
-    };
-    assert_eq!(written_records(0, 3_600_000), 1);
-    assert_eq!(written_records(0, 3_000_000), 1);
-    assert_eq!(written_records(0, 60_000), 3);
-    assert_eq!(written_records(1, 60_000), 1);
+    let record = |offset| TestRecord::new().key("a").value("{}").timestamp(60_000).origin("in", 0, offset);
+    let batch = TestBatch::from([7, 8, 12, 1 << 40].map(record));
+    let answers = batch.transform(|batch, changes| step.transform(batch, changes));
+
+    let row = [Value::text("a")];
+    let alone = NewRecord::new().key(Some(rows::key_bytes(&[rows::FORMAT], &row))).without_headers();
+    let mut value = vec![rows::FORMAT, 0];
+    rows::write_change(&row, true, &mut value);
+    let last = alone.clone().value(Some(value.clone()));
+    let mut sources = Vec::new();
+    for distance in [1, 5] {
+        sources.extend([distance, 0, 0, 0, value.len() as u8, 0]);
+        rows::write_change(&row, true, &mut value);
+    }
+    let first = alone.value(Some(value)).header(ROW_SOURCES_HEADER, Some(&sources[..]));
+    assert_eq!(answers, [Change::Record(first), Change::Drop, Change::Drop, Change::Record(last)]);
 }

@@ -52,6 +52,8 @@ pub const SOURCE_HEADER: &str = "millrace.source";
 pub const COLUMNS_HEADER: &str = "millrace.columns";
 /// A word that identifies the meaning of these columns.
 pub const LAYOUT_HEADER: &str = "millrace.layout";
+/// The header of a mini-batch with the sources of its rows. `plugins/sql-steps/src/mini_batch.rs` has its format.
+pub const ROW_SOURCES_HEADER: &str = "millrace.sql.sources";
 
 /// The number of a connector's task.
 pub(crate) const TASK_HEADER: &str = "__connect.errors.task.id";

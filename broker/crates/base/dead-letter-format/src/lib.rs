@@ -26,4 +26,4 @@ pub mod topic;
 pub use marks::{AttachmentMark, BatchMark, is_without_transaction};
 pub use parse::{DeadLetter, Sender};
 pub use progress::Progress;
-pub use query::QueryHeaders;
+pub use query::{MiniBatchRow, QueryHeaders, split_mini_batch};

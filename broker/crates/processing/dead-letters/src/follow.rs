@@ -1,9 +1,9 @@
 //! Makes the dead letters of the follow stage. The task writes them in its transaction.
 
-use millrace_dead_letter_format::AttachmentMark;
-use millrace_dead_letter_format::headers::SOURCE_HEADER;
+use millrace_dead_letter_format::headers::{ROW_SOURCES_HEADER, SOURCE_HEADER};
 use millrace_dead_letter_format::plugin::PluginHeaders;
 use millrace_dead_letter_format::times::Header;
+use millrace_dead_letter_format::{AttachmentMark, split_mini_batch};
 use millrace_metadata::PluginReference;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
@@ -26,15 +26,34 @@ pub struct Origin {
     pub mark: AttachmentMark,
     /// The further headers of all dead letters, if the plugin is the step of a query.
     pub of_query: Vec<(&'static str, String)>,
-    /// The values of [`SOURCE_HEADER`], by the positions of the records.
-    pub sources: BTreeMap<i32, String>,
+    /// What [`SOURCE_HEADER`] names, by the positions of the records.
+    pub sources: BTreeMap<i32, SourceRecord>,
+    /// Whether each row of a mini-batch gets a dead letter of its own.
+    pub splits_mini_batches: bool,
+}
+
+/// A record in a source of a query.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the fields need no explanation")]
+pub struct SourceRecord {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+impl SourceRecord {
+    /// Returns the value of [`SOURCE_HEADER`] for the record that is `distance` offsets after this one.
+    fn header(&self, distance: u32) -> String {
+        format!("{} {}:{}", self.topic, self.partition, self.offset.saturating_add(distance.into()))
+    }
 }
 
 impl Origin {
-    /// Adds those about a query to the headers of the dead letter of a record. The last header stays the last.
-    fn with_query<'a>(&'a self, position: i32, mut headers: Vec<Header<'a>>) -> Vec<Header<'a>> {
-        let (last, source) = (headers.pop(), self.sources.get(&position).map(|source| (SOURCE_HEADER, source)));
-        let added = self.of_query.iter().map(|(name, value)| (*name, value)).chain(source);
+    /// Adds those about a query to the headers of a dead letter. The last header stays the last.
+    fn with_query<'a>(&'a self, source: Option<&'a str>, mut headers: Vec<Header<'a>>) -> Vec<Header<'a>> {
+        let last = headers.pop();
+        let of_query = self.of_query.iter().map(|(name, value)| (*name, value.as_str()));
+        let added = of_query.chain(source.map(|source| (SOURCE_HEADER, source)));
         headers.extend(added.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))).chain(last));
         headers
     }
@@ -47,7 +66,7 @@ pub fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<Batch, T
         (BatchBuilder::new(), PluginHeaders::new(&from.topic, from.partition, &from.plugin));
     let mark = from.mark.to_string();
     for offset in from.offsets.iter().map(Offset::to_string) {
-        let headers = from.with_query(0, common.without_record(&offset, reason, &mark));
+        let headers = from.with_query(None, common.without_record(&offset, reason, &mark));
         dead_letters.append(now, None, None, HeaderSource::Pairs(&headers))?;
     }
     Ok(dead_letters.build()?)
@@ -69,8 +88,22 @@ pub fn collect(
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record?;
         let (offset, timestamp) = (offset.to_string(), NewRecord::of(header, &record).timestamp.get().to_string());
-        let headers = from.with_query(at, common.at_follow(&record, &offset, &timestamp, &refusal.reason, &mark));
-        dead_letters.append(now, record.key(), record.value(), HeaderSource::Pairs(&headers))?;
+        let mut headers = common.at_follow(&record, &offset, &timestamp, &refusal.reason, &mark);
+
+        let row_sources = record.headers().last(ROW_SOURCES_HEADER.as_bytes()).filter(|_| from.splits_mini_batches);
+        let rows = row_sources.and_then(|header| split_mini_batch(record.value()?, header.value?));
+        let parts = match &rows {
+            Some(rows) => {
+                headers.retain(|(name, _)| *name != ROW_SOURCES_HEADER.as_bytes());
+                rows.iter().map(|row| (row.distance, Some(row.value.as_slice()))).collect()
+            }
+            None => vec![(0, record.value())],
+        };
+        for (distance, value) in parts {
+            let source = from.sources.get(&at).map(|source| source.header(distance));
+            let headers = from.with_query(source.as_deref(), headers.clone());
+            dead_letters.append(now, record.key(), value, HeaderSource::Pairs(&headers))?;
+        }
     }
     Ok(dead_letters.build()?)
 }

@@ -9,7 +9,7 @@ use crate::writer::Writer;
 use crate::{FollowError, retraction};
 use millrace_dead_letter_format::AttachmentMark;
 use millrace_dead_letter_format::headers::{COLUMNS_HEADER, LAYOUT_HEADER, QUERY_HEADER};
-use millrace_dead_letters::follow::{Origin, collect, reference};
+use millrace_dead_letters::follow::{Origin, SourceRecord, collect, reference};
 use millrace_metadata::{StepInput, topic_of_file};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::{NewRecord, Records};
@@ -62,7 +62,8 @@ impl Task {
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let letters = self.letters_for(at, passage, dead_letters.clone())?;
+        // A redrive compares such a dead letter with its record, so a mini-batch must stay whole.
+        let letters = self.letters_for(at, passage, dead_letters.clone(), false)?;
         let writer = &mut work.claim.writer;
         let output = self.dead_letter_output(at)?;
         for RecordRejection { index, reason } in self.send_dead_letters(output, writer, work.codec, letters).await? {
@@ -85,7 +86,7 @@ impl Task {
         work: &mut Work<'_>,
     ) -> Result<(), FollowError> {
         let Some(output) = self.late_output().await? else { return Ok(()) };
-        let letters = self.letters_for(at, passage, late)?;
+        let letters = self.letters_for(at, passage, late, true)?;
         match self.send_dead_letters(output, &mut work.claim.writer, work.codec, letters).await?.pop() {
             Some(RecordRejection { reason, .. }) => Err(FollowError::DeadLetterRefused { reason, record: None }),
             None => Ok(()),
@@ -93,10 +94,17 @@ impl Task {
     }
 
     /// Returns the job that makes dead letters of records that the step at a position has got. `refused` must be sorted.
-    fn letters_for(&self, at: usize, passage: &Passage, refused: Vec<RecordRejection>) -> Result<Letters, FollowError> {
+    fn letters_for(
+        &self,
+        at: usize,
+        passage: &Passage,
+        refused: Vec<RecordRejection>,
+        splits_mini_batches: bool,
+    ) -> Result<Letters, FollowError> {
         let now = self.io.clock.now();
         let sources = self.source_records(self.step(at)?, &passage.origins, &refused);
-        let from = Origin { sources, ..self.origin(at, Arc::clone(&passage.offsets), passage.are_results)? };
+        let origin = self.origin(at, Arc::clone(&passage.offsets), passage.are_results)?;
+        let from = Origin { sources, splits_mini_batches, ..origin };
         // After a redrive, an aggregate must still know the input of a record.
         let records = if self.is_merged() && !passage.are_results {
             with_stamps(&passage.records, &passage.origins)?
@@ -223,7 +231,9 @@ impl Task {
             of_query
                 .extend([(COLUMNS_HEADER, serde_json::json!(columns).to_string()), (LAYOUT_HEADER, layout.clone())]);
         }
-        Ok(Origin { topic, partition: self.at.partition, offsets, plugin, mark, of_query, sources: BTreeMap::new() })
+        let partition = self.at.partition;
+        let sources = BTreeMap::new();
+        Ok(Origin { topic, partition, offsets, plugin, mark, of_query, sources, splits_mini_batches: false })
     }
 
     /// Returns the records of a query's sources that have caused the refused inputs of a step, by the positions of these.
@@ -232,14 +242,14 @@ impl Task {
         step: &Step,
         origins: &RecordOrigins,
         refused: &[RecordRejection],
-    ) -> BTreeMap<i32, String> {
+    ) -> BTreeMap<i32, SourceRecord> {
         let image = self.io.cluster.image();
         let source = |&RecordRejection { index, .. }: &RecordRejection| {
             let mark = step.attachment.query_mark()?;
             let origin = origins.records.get(usize::try_from(index).ok()?)?;
             let query = image.topic(&mark.topic)?.query()?;
             let topic = query.source_of(&mark.step, origins.topics.get(origin.topic as usize)?)?;
-            Some((index, format!("{topic} {}:{}", origin.partition, origin.offset)))
+            Some((index, SourceRecord { topic: topic.to_owned(), partition: origin.partition, offset: origin.offset }))
         };
         refused.iter().filter_map(source).into_map()
     }
