@@ -40,7 +40,8 @@ class Batch:
         config = {"bootstrap.servers": cluster.bootstrap(), "log_level": 0, "reconnect.backoff.max.ms": 200}
         self.producer = Producer(config | {"enable.idempotence": True, "linger.ms": 50})
         config |= {"group.id": "reader", "enable.auto.commit": False, "isolation.level": "read_committed"}
-        self.consumer = Consumer(config | {"fetch.wait.max.ms": 100, "auto.offset.reset": "error"})
+        self.reader_config = config | {"fetch.wait.max.ms": 100, "auto.offset.reset": "error"}
+        self.consumer = Consumer(self.reader_config)
 
     def close(self) -> None:
         self.consumer.close()
@@ -68,6 +69,10 @@ class Batch:
             elif number < ROUNDS:
                 self.wait(live, self.has_read_input)
         self.cluster.start()
+        self.finish()
+
+    def finish(self) -> None:
+        """Waits for the last results, and compares them."""
         self.wait(self.cases, self.is_decided)
         for case in self.cases:
             if case.seed not in self.failures and (reason := self.differences(case)):

@@ -81,9 +81,8 @@ class Query:
         self.has_grace = False
         # The day of the earliest rows, in UTC.
         self.first_day = datetime.date(1970, 1, 1)
-        # Whether the query has only one operator with state, and how far before a row that can need others.
+        # Whether the query has only one operator with state.
         self.has_one_state = False
-        self.reach = 0
 
     def define(self, kind: str, ours: str, duckdb: str = "", *, appends: bool, has_time: bool = False) -> Relation:
         relation = Relation(f"r{len(self.relations)}", appends, has_time)
@@ -95,11 +94,6 @@ class Query:
 
     def interval(self, units: int) -> str:
         return f"INTERVAL '{units * self.unit // 1000}' SECOND"
-
-    def looking_back(self, units: int) -> str:
-        """Returns an interval by which a row can follow another one that it needs."""
-        self.reach = max(self.reach, units * self.unit)
-        return self.interval(units)
 
     def timed(self, kind: str, ours: str, duckdb: str = "", *, has_time: bool = True) -> Relation:
         """Defines an operator that waits for the stream time if there is a grace period."""
@@ -281,7 +275,7 @@ class Query:
         return self.define("frame", f"SELECT k, g, CAST({call} AS BIGINT) AS v, d, t FROM {it}", appends=False)
 
     def time_range(self, it: Relation) -> Relation:
-        frame = self.rng.choice(["", f"RANGE {self.looking_back(self.rng.choice([0, 1, 5]))} PRECEDING"])
+        frame = self.rng.choice(["", f"RANGE {self.interval(self.rng.choice([0, 1, 5]))} PRECEDING"])
         call = self.rng.choice(["max(v)", "min(v)", "count(v)", "sum(g)", "count(*) FILTER (WHERE g > 0)"])
         value = f"CAST({call} OVER ({partition(self.keys())} ORDER BY t {frame}) AS BIGINT)"
         return self.timed("range", f"SELECT k, g, {value} AS v, d, t FROM {it}")
@@ -311,7 +305,7 @@ class Query:
             bounds = (f"{day} {to_utc}", f"({day} + INTERVAL 1 DAY) {to_utc}")
         elif kind == "session":
             sessions_by = f" PARTITION BY ({', '.join(keys)})" if keys else ""
-            ours = f"SESSION({it}{sessions_by}, t, {self.looking_back(step)})"
+            ours = f"SESSION({it}{sessions_by}, t, {self.interval(step)})"
             begins = f"SELECT *, coalesce(t - lag(t) OVER ({by} ORDER BY t) > {one}, true) AS begins FROM {it}"
             source = f"(SELECT *, sum(begins::INT) OVER ({by} ORDER BY t) AS session FROM ({begins}))"
             session = f"OVER (PARTITION BY {', '.join([*keys, 'session'])})"
@@ -362,10 +356,10 @@ class Query:
         return self.define("regular join", text, appends=False)
 
     def interval_join(self, it: Relation) -> Relation:
-        kind, (low, high) = self.join_kind(), (self.looking_back(self.rng.choice([0, 1, 5])) for _ in range(2))
+        kind, (low, high) = self.join_kind(), (self.interval(self.rng.choice([0, 1, 5])) for _ in range(2))
         bounds = f"b.t BETWEEN a.t - {low} AND a.t + {high}"
         if self.rng.random() < 0.5:
-            bounds = f"b.t > a.t + {low} AND b.t - {self.looking_back(9)} < a.t"
+            bounds = f"b.t > a.t + {low} AND b.t - {self.interval(9)} < a.t"
         other = self.other(has_time=True)
         text = self.joined(kind, f" AND {bounds}").format(it, other)
         appends = self.has_grace or (kind == "INNER" and it.appends and other.appends)

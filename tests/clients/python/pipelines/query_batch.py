@@ -1,10 +1,11 @@
 """Runs queries on one cluster. Besides their results, it checks their late records and their floors."""
 
 import collections
+import contextlib
 import time
 from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, TopicPartition
 
 from batch import Batch, is_about
 from cases import Case
@@ -44,21 +45,21 @@ class QueryBatch(Batch):
     def __init__(self, cluster: Cluster, cases: list[QueryCase], patience: float) -> None:
         super().__init__(cluster, list(cases), patience)
         self.queries = {late_topic(case): case for case in cases}
-        # The dead letters of the topics that are read, and the cases that have got some since their last computation.
-        self.letters: dict[str, list[Place | None]] = {}
-        self.outdated: set[str] = set()
+        # The dead letters of each topic, as they were last read.
+        self.letters = collections.defaultdict[str, list[Place | None]](list)
+        self.problems: list[dict[str, Any]] = []
         self.raised_at = collections.defaultdict[int, float](float)
         self.sent_at = 0.0
 
-    def run(self, *, kills: bool) -> None:
-        super().run(kills=kills)
-        topics = self.producer.list_topics(timeout=PATIENCE).topics
-        for name, case in self.queries.items():
-            if case.seed in self.failures:
-                continue
-            if case.mode != Mode.TINY_STATE and name in topics:
-                self.failures[case.seed] = "it has late records"
-            elif case.mode == Mode.TINY_STATE and (reason := self.check_floor(case)):
+    def finish(self) -> None:
+        self.wait(self.cases, self.is_decided)
+        # This takes a second or more. So the results are compared again, and one that was only passing does not count.
+        self.problems = self.cluster.problems()
+        self.wait(self.cases, self.has_right_problems)
+        time.sleep(1)
+        super().finish()
+        for case in self.queries.values():
+            if case.seed not in self.failures and (reason := self.check_floor(case)):
                 self.failures[case.seed] = reason
 
     def send(self, cases: list[Case], number: int) -> None:
@@ -68,26 +69,26 @@ class QueryBatch(Batch):
         super().send(cases, number)
         self.sent_at = time.monotonic()
 
-    def take(self, message: Message) -> None:
-        if (topic := str(message.topic())) in self.letters:
-            self.letters[topic].append(place_of(message))
-            self.outdated.add(topic)
-        else:
-            super().take(message)
+    def read_letters(self, topic: str) -> list[Place | None]:
+        if topic not in self.producer.list_topics(timeout=PATIENCE).topics:
+            return []
+        letters = []
+        with contextlib.closing(Consumer(self.reader_config | {"enable.partition.eof": True})) as consumer:
+            consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+            while (message := consumer.poll(PATIENCE)) is not None:
+                if (error := message.error()) is None:
+                    letters.append(place_of(message))
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    return letters
+        raise RuntimeError(f"{topic} cannot be read to its end")
 
     def react(self, problems: list[dict[str, Any]]) -> None:
-        """Does what the problems ask of a user: reads the late records, and gives a full state more room."""
-        for problem in problems:
-            for name, case in self.queries.items():
-                if not is_about(case, problem["subject"]) or case.seed in self.failures:
-                    continue
-                if problem["code"] == "records-late" and case.mode != Mode.TINY_STATE:
-                    self.failures[case.seed] = f"it has late records\n{self.differences(case)}"
-                elif problem["code"] == "records-late" and name not in self.letters:
-                    self.letters[name] = []
-                    self.consumer.incremental_assign([TopicPartition(name, 0, OFFSET_BEGINNING)])
-                elif "raise `state`" in problem["cause"] and case.mode == Mode.TINY_STATE:
-                    self.raise_state(case)
+        """Gives a full state more room, as its problem asks of a user."""
+        self.problems = problems
+        for case in self.queries.values():
+            is_full = any(is_about(case, it["subject"]) and "raise `state`" in it["cause"] for it in problems)
+            if is_full and case.mode == Mode.TINY_STATE and case.seed not in self.failures:
+                self.raise_state(case)
 
     def raise_state(self, case: QueryCase) -> None:
         """A state must hold all entries that are less than the margin behind the slowest partition."""
@@ -99,25 +100,37 @@ class QueryBatch(Batch):
             self.counts["raised states"] += 1
 
     def is_decided(self, case: Case) -> bool:
-        if (name := late_topic(case)) in self.outdated and self.has_no_lag(case):
-            self.outdated.remove(name)
-            self.queries[name].late = set(filter(None, self.letters[name]))
-            self.queries[name].compute()
-        return name not in self.outdated and super().is_decided(case)
+        if not self.has_no_lag(case):
+            return False
+        name = late_topic(case)
+        query = self.queries[name]
+        self.letters[name] = self.read_letters(name)
+        if self.letters[name] and query.mode != Mode.TINY_STATE:
+            self.failures[case.seed] = f"it has late records\n{self.differences(case)}"
+        elif (late := set(filter(None, self.letters[name]))) != query.late:
+            query.late = late
+            query.compute()
+        return super().is_decided(case)
+
+    def has_right_problems(self, case: Case) -> bool:
+        """Returns true if late records are listed, and nothing else is: no halt, and no row that is withheld."""
+        codes = {it["code"] for it in self.problems if is_about(case, it["subject"])}
+        return codes == ({"records-late"} if self.letters[late_topic(case)] else set())
 
     def check_floor(self, case: QueryCase) -> str | None:
         """Returns what is wrong with the floor of a case, or with the records that it has made late."""
-        letters = self.letters.get(late_topic(case), [])
+        letters = self.letters[late_topic(case)]
         if None in letters or len(set(letters)) < len(letters):
             return f"a dead letter does not name its record, or names that of another: {letters}"
         floors = self.cluster.request("GET", f"/v1/topics/{case.output.name}").get("floors", {})
+        if case.mode != Mode.TINY_STATE:
+            return f"it has the floors {floors}, although its states have room" if floors else None
         floor = max(floors.values(), default=0)
         times = {place: time_ms for source in case.sources for place, time_ms in source.times().items()}
         latest = max(time_ms for time_ms in times.values() if time_ms < END)
         if floor > latest - MARGIN:
             return f"its floors {floors} are less than 15 minutes behind {latest}, its latest time in the past"
-        # A record is late if it needs a row behind the floor, and it needs none that is further back than its reach.
-        if above := {place: times[place] for place in case.late if times[place] - case.query.reach >= floor}:
+        if above := {place: times[place] for place in case.late if times[place] >= floor}:
             return f"records are late although they are above the floors {floors}: {above}"
         self.counts.update({"risen floors": bool(floors), "late records": len(letters)})
         return None
