@@ -137,3 +137,17 @@ fn a_field_with_a_year_far_ahead_gets_its_result_and_stops_nothing() {
     send(&broker, "orders", &[2024, 2024].map(record));
     converges(&broker, BY_FIELD, [json!({"n": 1}), json!({"n": 2})]);
 }
+
+#[test]
+fn an_output_that_refuses_the_copy_of_such_a_result_names_its_limit() {
+    let Some(broker) = start() else { return };
+    let dated = "query = 'SELECT id, at::timestamp AS _timestamp FROM orders'\n\
+                 [[plugin]]\nuse = 'add-headers'\nstage = 'follow'\nconfig.texts.copied = 'yes'\noutputs = ['copy']";
+    apply(&broker, &[("orders", STREAM), ("dated", dated), ("copy", "")]);
+    send(&broker, "orders", &[(0, "", 0, json!({"id": 1, "at": "2172-01-04T12:00:00Z"}))]);
+    super::await_cause(&broker, "raise its message.timestamp.after.max.ms");
+
+    let no_limit = format!("message.timestamp.after.max.ms={}", i64::MAX);
+    crate::commands::done(&broker, &["topic", "alter-config", "copy", "-c", &no_limit], "");
+    super::expect(&broker, "copy", &[json!({"id": 1})]);
+}

@@ -75,6 +75,8 @@ const USUAL_BATCHES: Limit = ("max.message.bytes", AtLeast(1_048_588));
 const USUAL_SEGMENTS: Limit = ("segment.bytes", AtLeast(2 << 20));
 /// Readers that restore a state rely on finding the tombstones of this time.
 const TOMBSTONES: Limit = ("delete.retention.ms", AtLeast(HOUR_MS));
+/// A step can give a record the time of a field, which may be years ahead.
+const ANY_TIME: Limit = ("message.timestamp.after.max.ms", AtLeast(i64::MAX));
 
 /// The broker's records keep their timestamps, and are not refused for them.
 const OF_ALL: [Limit; 3] = [
@@ -179,7 +181,7 @@ impl InternalTopic {
             }
             Self::QueryTable => &[COMPACTED, TOMBSTONES, USUAL_BATCHES, USUAL_SEGMENTS],
             // It has the `max.message.bytes` of its topic file.
-            Self::Repartition => &[NOT_COMPACTED, ANY_AGE, ANY_SIZE, ("segment.bytes", AtLeast(50 << 20))],
+            Self::Repartition => &[NOT_COMPACTED, ANY_AGE, ANY_SIZE, ANY_TIME, ("segment.bytes", AtLeast(50 << 20))],
             Self::Inbox => &[
                 NOT_COMPACTED,
                 ANY_SIZE,
@@ -190,7 +192,8 @@ impl InternalTopic {
                 &[NOT_COMPACTED, ("max.message.bytes", AtLeast(64 << 20)), ("segment.bytes", AtLeast(128 << 20))]
             }
         };
-        own.iter().copied().chain(OF_ALL)
+        let common = OF_ALL.into_iter().filter(move |(key, _)| own.iter().all(|(own_key, _)| own_key != key));
+        own.iter().copied().chain(common)
     }
 
     /// Returns the message that refuses a change of the topic.

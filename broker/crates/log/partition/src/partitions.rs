@@ -521,6 +521,7 @@ impl LocalPartitions {
                     && old.attachments == topic.attachments
                     && old.generation == topic.generation
                     && old.mirror_of == topic.mirror_of
+                    && old.build.is_some() == topic.build.is_some()
             });
         let current = known
             .and_then(|known| known.rules.clone())

@@ -181,6 +181,10 @@ impl OpenBatch {
 /// Returns why a topic refuses a batch for good, and the records at fault by their positions in it, if they are known.
 pub fn refusal(topic: &str, response: &ErrorResponse) -> (Message, Vec<RecordRejection>) {
     let reason = |message: &Option<String>| match message {
+        Some(message) if response.code() == Some(ErrorCode::InvalidTimestamp) => message!(
+            "the topic {topic} refuses the record: {message}; raise its message.timestamp.after.max.ms for a time in \
+             the future, or its message.timestamp.before.max.ms for one in the past"
+        ),
         Some(message) => message!("the topic {topic} refuses the record: {message}"),
         None if response.code() == Some(ErrorCode::MessageTooLarge) => {
             message!("the topic {topic} refuses the record with MESSAGE_TOO_LARGE; raise its max.message.bytes")

@@ -48,7 +48,7 @@ pub use group::{
     GroupSettings, StreamsOptions, group_key, group_keys, own_config, unlisted_group_keys, validate_group,
 };
 pub use holds::{RetentionHold, held_bytes, retention_holds};
-pub use internal::within_limits;
+pub use internal::in_force;
 pub use keys::{BrokerKeys, Source};
 pub use millrace_plugin_types::tls::ClientAuth;
 pub use oauth::{KeySource, OAuthSettings};

@@ -142,7 +142,7 @@ impl TopicSettings {
     /// # Errors
     /// Fails like [`Self::resolve`].
     pub fn of(topic: &millrace_metadata::Topic, broker: &BrokerKeys) -> Result<Self, KeyError> {
-        Self::resolve(&super::within_limits(&topic.name, &topic.config, broker), broker)
+        Self::resolve(&super::in_force(topic, &topic.config, broker), broker)
     }
 
     /// Returns the age in milliseconds at which records are deleted, unless the topic keeps records of any age.

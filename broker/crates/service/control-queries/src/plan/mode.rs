@@ -21,7 +21,7 @@ pub(super) fn keep_implied_grace(written: &mut TopicQuery, running: &Query) {
     written.grace = written.grace.or(Some(IMPLIED_GRACE));
 }
 
-pub(super) fn has_same_text(written: &TopicQuery, running: &Query) -> bool {
+fn has_same_text(written: &TopicQuery, running: &Query) -> bool {
     written.query.text.value.trim() == running.text.trim()
 }
 

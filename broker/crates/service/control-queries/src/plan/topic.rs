@@ -9,7 +9,7 @@ use super::steps::config_with;
 use super::{Planned, StoredTypes, Target, TopicColumns, avro, located, step_plugin};
 use millrace_config::Problem;
 use millrace_config::kafka_keys::{RecordFormat, SubjectName, TopicSchemas};
-use millrace_files::query::{Definition, TopicQuery};
+use millrace_files::query::TopicQuery;
 use millrace_files::topic::PluginUse;
 use millrace_files::{Located, TopicFile};
 use millrace_metadata::{MetadataVersion, Query, VIEW_KEYS};
@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: &str = "retention.ms";
-const TIME_AHEAD: &str = "message.timestamp.after.max.ms";
 
 /// What the cluster and the other files say about the query of a topic.
 #[derive(Debug)]
@@ -91,7 +90,6 @@ pub fn plan_for_broker(file: &mut TopicFile, around: Surroundings) -> Result<Pla
         (has_typed_source && !formats.value.is_declared)
             .then_some((of_values, if is_typed { "registry" } else { "json" })),
         storage(file, &mut planned)?,
-        any_time(file, around.running.as_deref(), around.version),
     ];
     for (key, value) in configs.into_iter().flatten() {
         planned.definition.configs.insert(key.to_owned(), value.to_owned());
@@ -157,22 +155,6 @@ fn derive_key(planned: &mut Planned, topic: &str, TopicSchemas { key, .. }: &Top
     planned.schemas.push((subject.to_string(), avro::derive(&avro::record_name(&format!("{topic}_key")), columns)?));
     results_mut(&mut planned.plan).for_each(|results| set_shapes(&mut results.key, &fields));
     Ok(())
-}
-
-/// Returns the config with which the topic accepts results of any time, unless its file decides that.
-///
-/// A result has the time of its row, and that can be a field with a wrong year. A refusal would stop the query.
-fn any_time(
-    file: &TopicFile,
-    running: Option<&Query>,
-    version: MetadataVersion,
-) -> Option<(&'static str, &'static str)> {
-    // The file of a query that runs without this config must not differ from the cluster.
-    let runs_without = file.query.as_ref().zip(running).is_some_and(|(written, running)| {
-        mode::has_same_text(written, running) && !Definition::of_topic(running).configs.contains_key(TIME_AHEAD)
-    });
-    let is_implied = version >= MetadataVersion::V14 && !runs_without && !file.config.contains_key(TIME_AHEAD);
-    is_implied.then_some((TIME_AHEAD, "9223372036854775807"))
 }
 
 /// Returns the config with which the topic keeps the results, unless its file decides that. Refuses a policy that cannot work.

@@ -105,7 +105,7 @@ fn entries(
             let formats = source.config.iter().filter(|(key, _)| millrace_metadata::VIEW_KEYS.contains(&key.as_str()));
             let configs = shown.config.iter().chain(formats).chain(&topic.config);
             let configs = configs.map(|(key, value)| (key.clone(), value.clone())).into_map();
-            describe_topic(&kafka_keys::within_limits(name, &configs, keys), keys).map_err(broken)
+            describe_topic(&kafka_keys::in_force(topic, &configs, keys), keys).map_err(broken)
         }
         // An empty name stands for the dynamic configs of all brokers.
         BROKER if name.is_empty() => Ok(describe_cluster(image.cluster_config())),
