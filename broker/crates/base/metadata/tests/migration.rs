@@ -224,3 +224,22 @@ fn the_upgrade_to_version_14_deletes_the_time_logs_of_a_query_and_keeps_its_buil
     let build = upgraded.topic("out").unwrap().build.as_ref().unwrap();
     assert!(upgraded.topic(&log).is_none() && build.query.time.is_none() && build.number == 1);
 }
+
+#[test]
+fn an_inner_join_uses_the_floor_only_if_all_nodes_have_it() {
+    let config_at = |version, plugin_version, config| {
+        let mut join: Attachment = serde_json::from_value(stored("join", plugin_version, config)).unwrap();
+        join.imply_grace(version);
+        serde_json::from_str::<Value>(&join.config).unwrap()
+    };
+    let inner = r#"{"within":"1m"}"#;
+    assert_eq!(config_at(MetadataVersion::V13, "1.0.7+builtin", inner), json!({"within": "1m", "grace": "0s"}));
+    assert_eq!(config_at(MetadataVersion::V13, "1.0.7+builtin", r#"{"grace":"1m"}"#), json!({"grace": "1m"}));
+    for (version, plugin_version) in [
+        (MetadataVersion::V14, "1.0.7+builtin"),
+        (MetadataVersion::V13, "1.0.6+builtin"),
+        (MetadataVersion::V13, "1.0.7"),
+    ] {
+        assert_eq!(config_at(version, plugin_version, inner), json!({"within": "1m"}), "{plugin_version}");
+    }
+}

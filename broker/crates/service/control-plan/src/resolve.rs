@@ -99,6 +99,7 @@ pub fn resolved(
     }
     let mut attachment = attachment(name, plugin, reference);
     attachment.inherit_routed_outputs(present);
+    attachment.imply_grace(image.version());
     // Until all nodes know this option, late records are dropped without it.
     if let Some(follow) = attachment.follow.as_mut().filter(|_| !image.has_late_topics()) {
         follow.time.drops_late = false;

@@ -2,6 +2,7 @@
 //!
 //! - `between_steps` finds the internal topics that a file keeps and would not create.
 //! - `built_in` tells the built-in plugins in a store from those of users.
+//! - `join_grace` keeps a join from using what the nodes of the last release lack.
 //! - `replay` has the rules by which old entries of the Raft log are applied.
 //! - `state_memory` decides a precondition that only those entries have.
 //! - `time_logs` deletes the topics in which queries have recorded their pauses.
@@ -19,6 +20,7 @@
 
 mod between_steps;
 mod built_in;
+mod join_grace;
 mod replay;
 mod state_memory;
 mod time_logs;
