@@ -37,10 +37,13 @@ pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
-/// Returns true if only the nodes may write to the topic, because it has the state, the offsets, the logs or the redriven records of plugins,
-/// or the audit log.
+/// Returns true if only the nodes may write to the topic, because it has the state, the offsets, the logs, or the redriven or late records
+/// of plugins, or the audit log.
 pub fn is_plugin_topic(name: &str) -> bool {
-    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS | AUDIT_TOPIC) || is_changelog(name) || name.starts_with(INBOXES)
+    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS | AUDIT_TOPIC)
+        || is_changelog(name)
+        || name.starts_with(INBOXES)
+        || name.starts_with(LATE_RECORDS)
 }
 
 /// Returns true if the topic has the state of a plugin.

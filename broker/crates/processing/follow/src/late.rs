@@ -60,7 +60,9 @@ impl Task {
         let mut config = topic_config(&CONFIG, &INHERITED, of_file);
         config.insert("retention.ms".to_owned(), self.retention_of_sources(&image).unwrap_or(-1).to_string());
         config.insert("retention.bytes".to_owned(), "-1".to_owned());
-        let factor = i16::try_from(of_file.replication_factor().min(image.brokers().len())).unwrap_or(i16::MAX);
+        // A late record can come at any moment, and a cordoned broker gets no new replicas.
+        let usable = image.brokers().filter(|broker| !broker.cordoned).count();
+        let factor = i16::try_from(of_file.replication_factor().min(usable)).unwrap_or(i16::MAX);
 
         let create = Command::CreateTopics { topics: vec![io.new_topic(name, 1, factor, config)] };
         if let Err(source) = io.cluster.propose(Command::All(vec![create])).await {
