@@ -6,18 +6,36 @@ use crate::host_function::{allow_for_entry, define_function, granted, state};
 use crate::keyed::KeyedStore;
 use crate::state::{Level, State};
 use crate::{codecs, inputs, timers, wasi, windows};
-use wasmtime::component::{Component, Linker, LinkerInstance, WasmList};
+use wasmtime::component::types::ComponentItem;
+use wasmtime::component::{Component, Linker, LinkerInstance, ResourceType, WasmList};
 use wasmtime::{Engine, Result, StoreContextMut};
 
 /// Returns a linker with all imports of the component.
 pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Linker<State>, LoadError> {
     let mut linker = Linker::new(engine);
+    // An interface replaces the resources that need a destructor.
+    linker.allow_shadowing(true);
     let ty = component.component_type();
-    for (name, _) in ty.imports(engine) {
+    for (name, import) in ty.imports(engine) {
+        define_resources(&mut linker, name, &import.ty).map_err(|error| LoadError::Link(error.to_string()))?;
         define(&mut linker, name)?;
     }
     linker.define_unknown_imports_as_traps(component).map_err(|error| LoadError::Link(error.to_string()))?;
     Ok(linker)
+}
+
+/// Gives all resources of an imported interface the host type `()`. wasmtime would give them a private type, which the
+/// functions in `wasi.rs` could not name.
+fn define_resources(linker: &mut Linker<State>, name: &str, import: &ComponentItem) -> Result<()> {
+    let ComponentItem::ComponentInstance(imported) = import else { return Ok(()) };
+    let engine = linker.engine().clone();
+    let mut instance = linker.instance(name)?;
+    for (resource, export) in imported.exports(&engine) {
+        if matches!(export.ty, ComponentItem::Resource(_)) {
+            instance.resource(resource, ResourceType::host::<()>(), |_, _| Ok(()))?;
+        }
+    }
+    Ok(())
 }
 
 /// Defines an imported interface under the name and version that the component uses.

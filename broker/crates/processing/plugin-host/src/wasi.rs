@@ -2,8 +2,8 @@
 //! to stdout and stderr, and to read the clocks, random numbers, the environment or bundled files. The clocks and random numbers need grants. All
 //! other functions of the allowed packages trap.
 //!
-//! All resources have the host type `()`, and the representation of an output stream is its number. So resources that several interfaces
-//! share need no definition.
+//! All resources have the host type `()`, and the representation of an output stream is its number. So only a resource with a
+//! destructor needs a definition here.
 
 mod files;
 pub(crate) mod open_files;
