@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `1 KEY UNTIL ROW NUMBER` | the time from which the row holds |
+//! | `1 KEY UNTIL ROW FROM NUMBER`, with the bits of `FROM` inverted | the time from which the row holds |
 //! | `o HASH` | nothing. The key has had several rows at one time, so the first one that ends after a time is not the only one |
 
 use super::{AsOfJoiner, NEVER, at_time};
@@ -53,7 +53,10 @@ impl AsOfJoiner {
         let mut ended = Vec::new();
         for change in changes.iter().filter(|change| !change.is_insertion) {
             let start = [&open[..], &rows::row_bytes(&change.row)].concat();
-            let Some((name, from)) = context.state.first(&start, &entries::after(&start)) else { continue };
+            let end = entries::after(&start);
+            // Several keys of the table can have equal rows. The latest one that has begun by now leaves one for each other key.
+            let begun = context.state.first(&at_time(&start, !timestamp), &end);
+            let Some((name, from)) = begun.or_else(|| context.state.first(&start, &end)) else { continue };
             let from = read_number(&mut &*from)?;
             context.state.delete(&name);
             time = time.max(from);
@@ -66,7 +69,8 @@ impl AsOfJoiner {
             if context.state.first_key(&at_time(prefix, time + 1), &entries::after(prefix)).is_some() {
                 context.state.put(entries::hashed(OVERLAPS, prefix), []);
             }
-            let name = [&open[..], &rows::row_bytes(&change.row), &context.next_sequence()?].concat();
+            let row = rows::row_bytes(&change.row);
+            let name = [&open[..], &row, &number_bytes(!time), &context.next_sequence()?].concat();
             context.state.put(name, number_bytes(time));
         }
         Ok(time)

@@ -338,6 +338,17 @@ fn a_row_of_a_table_is_one_partner_although_it_returns_before_its_deletion() {
 }
 
 #[test]
+fn equal_rows_of_two_keys_of_a_table_end_at_their_own_times() {
+    let mut run = Run::new(&temporal_join(JoinKind::Inner, true, None), UNLIMITED);
+    let row = [1, 0, 0];
+    for (timestamp, is_insertion) in [(50, true), (10, true), (20, false), (5, true), (60, false), (8, false)] {
+        run.send(1, timestamp, &[(row, is_insertion)]);
+    }
+    [6, 9, 15, 30, 55, 70].into_iter().for_each(|time| assert!(run.insert(0, [1, time, 0])));
+    assert_eq!(Vec::from_iter(run.settled().iter().map(|result| result[1])), [6, 15, 55]);
+}
+
+#[test]
 fn a_backlog_of_versions_corrects_each_row_once_and_in_several_calls() {
     let mut run = Run::new(&temporal_join(JoinKind::Left, false, None), UNLIMITED);
     (0..3000).for_each(|time| assert!(run.insert(0, [1, time, 0])));
