@@ -301,14 +301,8 @@ pub fn millrace() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("MILLRACE_BIN") {
         Some(path) => PathBuf::from(path),
-        None => copy(&beside_this_test()),
+        None => copy(&crate::guests::profile_dir().join("broker-under-test")),
     })
-}
-
-fn beside_this_test() -> PathBuf {
-    let test = std::env::current_exe().expect("a test knows its own path");
-    let deps = test.parent().expect("a test lies in a folder");
-    deps.parent().expect("and that in another").join("broker-under-test")
 }
 
 /// Copies the executable for this process, because a build in another checkout with the same target directory may

@@ -14,8 +14,8 @@ use std::sync::OnceLock;
 #[allow(clippy::panic, reason = "called by tests only")]
 pub fn guest(name: &str) -> Vec<u8> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let root = repository();
-    let built = BUILT.get_or_init(|| components::build(&root.join("plugins"), &target_dir(&root), &["--workspace"]));
+    let built =
+        BUILT.get_or_init(|| components::build(&repository().join("plugins"), &profile_dir(), &["--workspace"]));
     let dir = built.as_ref().unwrap_or_else(|error| panic!("{error}"));
     let path = dir.join(name.replace('-', "_")).with_extension("wasm");
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -45,9 +45,12 @@ fn repository() -> PathBuf {
     here.ancestors().find(|dir| dir.join("wit").is_dir()).unwrap_or(here).to_owned()
 }
 
-/// Returns the target directory of the outer build. The test executable is in `<target>/<profile>/deps`.
-fn target_dir(root: &Path) -> PathBuf {
-    let exe = std::env::current_exe().ok();
-    let target = exe.as_deref().and_then(|exe| exe.ancestors().nth(3)).map(Path::to_owned);
-    target.unwrap_or_else(|| root.join("target"))
+/// Returns `<target>/<profile>` of the running test program. Cargo puts the binaries there.
+///
+/// # Panics
+/// Panics if the program is not where cargo has built it.
+#[allow(clippy::panic, reason = "called by tests only")]
+pub fn profile_dir() -> PathBuf {
+    let program = std::env::current_exe().unwrap_or_else(|error| panic!("a test cannot find its own path: {error}"));
+    components::profile_dir(&program).unwrap_or_else(|error| panic!("{error}")).to_owned()
 }

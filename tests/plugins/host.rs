@@ -22,7 +22,7 @@ fn without_cache() -> RuntimeOptions {
 
 /// Returns options that keep compiled code between the runs of the tests, because compiling takes long.
 pub fn options() -> RuntimeOptions {
-    let dir = std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins");
+    let dir = crate::guests::profile_dir().join("test-plugins");
     RuntimeOptions { cache: Some(dir), shared_cache: Some(1 << 30), ..without_cache() }
 }
 

@@ -22,10 +22,9 @@ fn build() -> Result<(), String> {
         println!("cargo::rerun-if-changed={}", root.join(watched).display());
     }
     let out = directory("OUT_DIR")?;
-    // OUT_DIR is <target>/<profile>/build/<package>/out.
-    let target = out.ancestors().nth(4).unwrap_or(&out);
+    let profile = components::profile_dir(&out)?;
     // The other tests build all guests, too. One guest alone would need its libraries with other features.
-    let component = components::build(&root.join("plugins"), target, &["--workspace"])?.join(COMPONENT);
+    let component = components::build(&root.join("plugins"), profile, &["--workspace"])?.join(COMPONENT);
     fs::copy(&component, out.join(COMPONENT)).map(drop).map_err(|error| format!("{}: {error}", component.display()))
 }
 

@@ -31,9 +31,7 @@ fn build() -> Result<(), String> {
     let out = directory("OUT_DIR")?;
     list_sources(root, &out.join("sources.rs")).map_err(|error| format!("the sources cannot be listed: {error}"))?;
     list_optional(&workspace.join("optional"), &out)?;
-    // OUT_DIR is <target>/<profile>/build/<package>/out. All profiles share one build of the plugins.
-    let target = out.ancestors().nth(4).unwrap_or(&out);
-    let built = components::build(&workspace, target, &[])?;
+    let built = components::build(&workspace, components::profile_dir(&out)?, &[])?;
     copy_components(&built, &out).map_err(|error| format!("{}: {error}", built.display()))
 }
 

@@ -7,10 +7,11 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Compiles components in a folder of the outer build's target directory, and returns the directory that contains them.
+/// Compiles components beside the folder of the outer build's profile, and returns the directory that contains them.
 /// `packages` are cargo's arguments that select them; without any, these are the built-in plugins and connectors.
-pub(crate) fn build(workspace: &Path, outer_target_dir: &Path, packages: &[&str]) -> Result<PathBuf, String> {
-    let target_dir = outer_target_dir.join("guests");
+pub(crate) fn build(workspace: &Path, profile_dir: &Path, packages: &[&str]) -> Result<PathBuf, String> {
+    // All profiles share one build of the plugins.
+    let target_dir = profile_dir.with_file_name("guests");
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command
@@ -29,6 +30,12 @@ pub(crate) fn build(workspace: &Path, outer_target_dir: &Path, packages: &[&str]
     }
     let reason = String::from_utf8_lossy(&output.stderr);
     Err(format!("{} does not compile: {}\n{reason}", workspace.display(), output.status))
+}
+
+/// Returns `<target>/<profile>` for `OUT_DIR` or for the path of a test program. Cargo has both in its folder `build`.
+pub(crate) fn profile_dir(output: &Path) -> Result<&Path, String> {
+    let build = output.ancestors().skip(1).find(|dir| dir.ends_with("build"));
+    build.and_then(Path::parent).ok_or_else(|| format!("{} is not in a folder `build` of cargo", output.display()))
 }
 
 /// Returns true for variables that cargo or rustc set, or that are meant for the host's code. Those that say where registries,

@@ -78,7 +78,7 @@ impl Room {
 
 /// Returns the directory in which tests keep compiled code between their runs, because compiling takes long.
 fn compiled_plugins() -> std::path::PathBuf {
-    std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins")
+    guests::profile_dir().join("test-plugins")
 }
 
 fn room() -> &'static Room {

@@ -30,9 +30,11 @@ use tokio::runtime::Handle;
 
 /// Returns seams that compile plugins in this process, and keep their code between the runs of the tests.
 fn compiling_seams() -> Seams {
+    // The program is in `<profile>/build/<package>/<hash>/out`, and other crates' tests share the folder in `<profile>`.
+    let program = std::env::current_exe().unwrap();
     Seams {
         compiler: Compiler::InProcess,
-        compiled_plugins: Some(std::env::current_exe().unwrap().parent().unwrap().with_file_name("test-plugins")),
+        compiled_plugins: program.ancestors().nth(5).map(|profile| profile.join("test-plugins")),
         ..Seams::of_this_machine(Some(1), millrace_builtins::builtins())
     }
 }
