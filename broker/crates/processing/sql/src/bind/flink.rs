@@ -44,7 +44,7 @@ impl Binder<'_> {
     }
 
     /// Applies a function, if the dialect of the query gives it another meaning than PostgreSQL.
-    pub fn as_in_flink(&mut self, name: &str, arguments: &[Typed]) -> Option<Result<Typed, String>> {
+    pub(super) fn as_in_flink(&mut self, name: &str, arguments: &[Typed]) -> Option<Result<Typed, String>> {
         if matches!(name, "concat" | "greatest" | "least") {
             let is_strict = self.follows_flink(&format!("{name} skips nulls"));
             return is_strict.then(|| self.builder().null_if_any_is(name, arguments));
@@ -70,7 +70,7 @@ impl Binder<'_> {
     }
 
     /// Returns the result of `extract`, from the one that PostgreSQL has.
-    pub fn extracted(&mut self, unit: &str, value: Typed) -> Result<Typed, String> {
+    pub(super) fn extracted(&mut self, unit: &str, value: Typed) -> Result<Typed, String> {
         let is_flink = match unit {
             "dow" => self.follows_flink("extract(dow …) is 0 for a Sunday"),
             _ => self.scope.dialect() == Dialect::Flink,
@@ -115,7 +115,7 @@ impl Binder<'_> {
     }
 
     /// Returns the argument of an aggregate, and the integer type to which its result is cut if Flink has that type.
-    pub fn flink_aggregate(&mut self, name: &str, value: Typed) -> Result<(Typed, Option<Type>), String> {
+    pub(super) fn flink_aggregate(&mut self, name: &str, value: Typed) -> Result<(Typed, Option<Type>), String> {
         let is_spread = name.starts_with("stddev") || name.starts_with("var");
         let is_flink = match name {
             "avg" if value.ty.is_integer() => self.follows_flink("avg of integers has a fraction"),
