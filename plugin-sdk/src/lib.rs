@@ -124,6 +124,8 @@ mod outputs;
 mod reads;
 mod record;
 mod route;
+#[cfg(target_os = "wasi")]
+mod single_thread;
 mod state;
 pub mod testing;
 pub mod timer;
