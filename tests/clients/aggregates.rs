@@ -390,8 +390,9 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
         assert_eq!((&last["count"], &last["user"]), (&json!(id), &user));
     }
 
+    let without_state = FLIGHTS.replace("state =", "#").replace("standby", "#").replace("idle-timeout", "#");
     for (text, reason) in [
-        (FLIGHTS.replace("state =", "#").replace("standby", "#"), "this plugin is an aggregate"),
+        (without_state, "this plugin is an aggregate"),
         (FLIGHTS.replace("1MiB", "65GiB"), "not between 1KiB and 64GiB"),
         (format!("{FLIGHTS}on-fault = \"pass\""), "an aggregate has no fault policy pass"),
         (format!("{FLIGHTS}table.topic = \"users\""), "does not look up keys"),
