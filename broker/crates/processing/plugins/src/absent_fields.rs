@@ -39,8 +39,8 @@ impl AbsentFields {
                          Such a name is null, and leaves nothing out after EXCEPT",
                         fields = named(fields)
                     ),
-                    "compare a record with the query, in which names are case-sensitive. If the field is merely rare, \
-                     wait for a record that contains it",
+                    "compare a record with the query, in which quoted names are case-sensitive. If the field is merely \
+                     rare, wait for a record that contains it",
                 ),
                 fields => slot.report(
                     message!(
