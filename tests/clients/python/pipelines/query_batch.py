@@ -113,8 +113,13 @@ class QueryBatch(Batch):
         return super().is_decided(case)
 
     def has_right_problems(self, case: Case) -> bool:
-        """Returns true if late records are listed, and nothing else is: no halt, and no row that is withheld."""
+        """Returns true if late records are listed, and nothing else is, such as a halt or a withheld row."""
         codes = {it["code"] for it in self.problems if is_about(case, it["subject"])}
+        # After a kill, a step may read only records without some field, such as markers.
+        codes.discard("field-not-found")
+        if self.queries[late_topic(case)].mode == Mode.GRACE:
+            # These cases turn idleness off, so their quiet partitions do hold back the time.
+            codes.discard("time-held")
         return codes == ({"records-late"} if self.letters[late_topic(case)] else set())
 
     def check_floor(self, case: QueryCase) -> str | None:
