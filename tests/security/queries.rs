@@ -73,7 +73,7 @@ fn late_rows_need_every_topic_that_their_query_has_ever_read() {
     let daily = |source: &str, from: &str| {
         format!(
             "[topic]\nname = 'daily'\nconfig = {{ 'retention.ms' = -1 }}\n\
-             query = \"SELECT date_trunc('day', at) AS day, sum(n) AS n FROM {source} GROUP BY 1\"\n\
+             query = \"SELECT sum(n) AS n FROM TUMBLE({source}, at, INTERVAL '1' DAY) GROUP BY window_start\"\n\
              [query]\ngrace = '1s'\nfrom = '{from}'\n[columns]\n{source} = 'at TIMESTAMPTZ, n BIGINT'"
         )
     };
