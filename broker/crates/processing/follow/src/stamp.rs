@@ -139,6 +139,8 @@ impl Stamper {
                 (QueryClock::First, _) => return 0,
                 (QueryClock::Column, _) if !self.is_mixed => believed,
                 (QueryClock::Column, _) => believed.min(cause.map_or(0, |it| it.reached)),
+                // Corrections come key by key, so the time of one would make those of the next key late.
+                (QueryClock::Stream { .. }, None) if self.ordering.is_any_order => 0,
                 (QueryClock::Stream { now, .. }, None) => believed.min(now),
                 (QueryClock::Stream { owes_earlier: true, .. }, Some(_)) => 0,
                 (QueryClock::Stream { .. }, Some(cause)) => cause.reached,
@@ -240,6 +242,16 @@ mod tests {
         assert_eq!(times(ResultOrdering { is_any_order: true, delay: None }, &results), [10, 0, 12]);
         let mut of_query = Stamper { clock: Some(QueryClock::Column), ..stamper_with(ResultOrdering::default()) };
         assert_eq!(results.map(|(time, ..)| of_query.time(time, None)), [10, 10, 12]);
+    }
+
+    #[test]
+    fn corrections_without_a_record_do_not_advance_the_time_of_later_steps() {
+        let clock = Some(QueryClock::Stream { now: 500, owes_earlier: false });
+        for (is_any_order, expected) in [(true, [10, 10]), (false, [400, 400])] {
+            let mut stamper = Stamper { clock, ..stamper_with(ResultOrdering { is_any_order, delay: None }) };
+            stamper.progress.time = 10;
+            assert_eq!([400, 20].map(|time| stamper.time(time, None)), expected);
+        }
     }
 
     #[test]
