@@ -427,3 +427,13 @@ class Query:
         kinds = [self.window] * 5 + [self.interval_join] * 3
         kinds += [self.lag, self.time_range, self.temporal_join, self.window_join]
         return f"SELECT * FROM {self.rng.choice(kinds)(self.stream())}"
+
+    def draw_floors(self) -> str:
+        """Defines up to three operators with floors on top of each other."""
+        kinds = [self.window] * 5 + [self.interval_join] * 3
+        kinds += [self.lag, self.time_range, self.temporal_join, self.window_join, self.first, self.extreme]
+        relation = self.stream()
+        for _ in range(self.rng.randint(2, 3)):
+            if relation.has_time:
+                relation = self.rng.choice(kinds)(relation)
+        return f"SELECT * FROM {relation}"

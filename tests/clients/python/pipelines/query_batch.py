@@ -87,7 +87,7 @@ class QueryBatch(Batch):
         self.problems = problems
         for case in self.queries.values():
             is_full = any(is_about(case, it["subject"]) and "raise `state`" in it["cause"] for it in problems)
-            if is_full and case.mode == Mode.TINY_STATE and case.seed not in self.failures:
+            if is_full and case.mode.fills_state() and case.seed not in self.failures:
                 self.raise_state(case)
 
     def raise_state(self, case: QueryCase) -> None:
@@ -128,7 +128,7 @@ class QueryBatch(Batch):
         if None in letters or len(set(letters)) < len(letters):
             return f"a dead letter does not name its record, or names that of another: {letters}"
         floors = self.cluster.request("GET", f"/v1/topics/{case.output.name}").get("floors", {})
-        if case.mode != Mode.TINY_STATE:
+        if not case.mode.fills_state():
             return f"it has the floors {floors}, although its states have room" if floors else None
         floor = max(floors.values(), default=0)
         times = {place: time_ms for source in case.sources for place, time_ms in source.times().items()}

@@ -14,7 +14,7 @@ from inputs import MIDNIGHTS, Record, Topic
 from queries import ALL, Query, Relation
 from query_inputs import END, FIELDS, Inputs, Mode, Row
 
-MODES = [Mode.DEFAULT] * 4 + [Mode.TINY_STATE, Mode.GRACE]
+MODES = [Mode.DEFAULT] * 4 + [Mode.TINY_STATE, Mode.GRACE, Mode.HISTORY]
 TYPES = {"k": "TEXT", "g": "BIGINT", "v": "BIGINT", "d": "DECIMAL(18, 2)", "t": "TIMESTAMPTZ"}
 LOAD = """
     CREATE OR REPLACE TABLE {log} AS
@@ -185,6 +185,8 @@ def draw_settings(inputs: Inputs) -> dict[str, str]:
         settings = {"grace": f"'{grace}ms'", "upstream-idle": f"'{UPSTREAM_IDLE}'", "idle-timeout": "'1h'"}
     elif inputs.mode == Mode.TINY_STATE:
         settings["state"] = f"'{rng.choice([4, 8, 16])}KiB'"
+    elif inputs.mode == Mode.HISTORY:
+        settings["state"] = f"'{rng.choice([16, 32])}KiB'"
     if inputs.mode == Mode.GRACE or rng.random() < 0.3:
         for key, values in [("partitions", ["2"]), ("on-fault", ["'drop'"]), ("mini-batch", ["true", "false"])]:
             if rng.random() < 0.5:
@@ -207,11 +209,12 @@ def draw(seed: int, rng: random.Random, mode: Mode) -> QueryCase:
     case.query = Query(rng, inputs.unit(), zone, lambda _, kind: add_source(case, inputs, kind))
     case.query.has_grace = mode == Mode.GRACE
     case.query.first_day = inputs.first_day()
-    case.select = case.query.draw_one_state() if mode == Mode.TINY_STATE else case.query.draw()
+    draws = {Mode.TINY_STATE: case.query.draw_one_state, Mode.HISTORY: case.query.draw_floors}
+    case.select = draws.get(mode, case.query.draw)()
     case.settings = draw_settings(inputs)
     case.traits = sorted(inputs.traits)
     # A look-up finds the rows that its table has when the record is processed.
-    case.is_live &= not may_look_up(case)
+    case.is_live &= not may_look_up(case) and mode != Mode.HISTORY
     return case
 
 

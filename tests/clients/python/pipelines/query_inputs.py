@@ -35,8 +35,13 @@ class Mode(enum.Enum):
     DEFAULT = "defaults"
     # The records span days, and the state holds only some of them, so those that arrive behind the floor are late.
     TINY_STATE = "tiny state"
+    # The same records are a backlog in the order of time, so none may be late, however many floors they pass.
+    HISTORY = "history"
     # The disorder is within the grace period, and markers close the windows.
     GRACE = "grace"
+
+    def fills_state(self) -> bool:
+        return self in (Mode.TINY_STATE, Mode.HISTORY)
 
 
 @functools.cache
@@ -67,9 +72,9 @@ class Inputs:
         self.rng = rng
         self.mode = mode
         self.traffic = Traffic.draw(rng)
-        has_flights = mode != Mode.TINY_STATE and rng.random() < 0.25
+        has_flights = not mode.fills_state() and rng.random() < 0.25
         self.first_flight = rng.randrange(len(flights()) - 300) if has_flights else None
-        if mode == Mode.TINY_STATE:
+        if mode.fills_state():
             self.traffic.span = rng.choice([2, 4]) * DAY
         # The furthest that a record is behind an earlier one.
         self.disorder = 0
@@ -78,7 +83,7 @@ class Inputs:
 
     def unit(self) -> int:
         """Returns the milliseconds of the shortest window."""
-        return 1000 if self.first_flight is None and self.mode != Mode.TINY_STATE else 10 * MINUTE
+        return 1000 if self.first_flight is None and not self.mode.fills_state() else 10 * MINUTE
 
     def first_day(self) -> datetime.date:
         begin = self.traffic.begin if self.first_flight is None else flight(self.first_flight)["t"]
@@ -96,7 +101,7 @@ class Inputs:
 
     def rows(self, kind: str) -> list[Row]:
         rng, traffic = self.rng, self.traffic
-        count = rng.randint(100, 250) if self.mode == Mode.TINY_STATE and kind == "stream" else rng.randint(10, 90)
+        count = rng.randint(100, 250) if self.mode.fills_state() and kind == "stream" else rng.randint(10, 90)
         if self.first_flight is not None:
             return [flight(self.first_flight + number) for number in sorted(rng.sample(range(300), count))]
         rows = [self.row(traffic.begin + rng.randrange(0, traffic.span, traffic.tick)) for _ in range(count)]
@@ -116,7 +121,8 @@ class Inputs:
     def delays(self, count: int) -> list[int]:
         """Returns by how much of the rows' own time each one arrives late."""
         rng = self.rng
-        order = "nearly in order" if self.mode == Mode.GRACE else rng.choice(["shuffled", "shuffled", "stragglers"])
+        is_ordered = self.mode in (Mode.GRACE, Mode.HISTORY)
+        order = "nearly in order" if is_ordered else rng.choice(["shuffled", "shuffled", "stragglers"])
         self.traits.add(order)
         if order == "shuffled":
             return [rng.randrange(1000 * FAR_FUTURE) for _ in range(count)]
