@@ -4,7 +4,7 @@
 use crate::columns::Id;
 use crate::tree::{Core, Method, Node, Op, Scan};
 use crate::{KeyIndex, Planner};
-use sql_expr::json::{self, Shape};
+use sql_expr::json::{self, Field, Shape};
 use sql_expr::plan::{Encoding, RecordPart};
 use sql_expr::{Comparison, Expr, Operation, Type, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,9 +83,11 @@ impl Planner<'_> {
         let Shape::Row(fields) = &source.key.as_ref().filter(|_| *finds_json)?.field.shape else { return None };
         let mut beginnings = vec![b"{".to_vec()];
         for (position, field) in fields.iter().enumerate() {
+            // A value has its copy of the field under the exact name, so other spellings do not matter.
+            let is_copy = |read: &Field| read.name == field.name && read.shape.with_exact_names() == field.shape;
             let is_field = |subject: &Expr| match (subject, subject.operands()) {
                 (Expr::Column(id), _) => {
-                    columns.contains(&field.name) && matches!(part(*id), Some(RecordPart::Field(it)) if it == field)
+                    columns.contains(&field.name) && matches!(part(*id), Some(RecordPart::Field(read)) if is_copy(read))
                 }
                 (Expr::Call(Operation::Field(at), _), [Expr::Column(id)]) => {
                     *at == position && matches!(part(*id), Some(RecordPart::Key(Encoding::Json(_))))
