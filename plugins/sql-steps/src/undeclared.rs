@@ -20,10 +20,33 @@ pub struct UndeclaredNames {
     records: Cell<usize>,
 }
 
+/// The name of a field, as a query looks for it.
+#[derive(Clone, PartialEq)]
+struct Name {
+    text: String,
+    has_any_case: bool,
+}
+
+impl Name {
+    fn new(text: &str, has_any_case: bool) -> Self {
+        Self { text: text.to_owned(), has_any_case }
+    }
+
+    fn matches(&self, found: &str) -> bool {
+        if self.has_any_case { found.eq_ignore_ascii_case(&self.text) } else { found == self.text }
+    }
+
+    fn field_of<'a>(&self, object: Json<'a>) -> Option<Json<'a>> {
+        object.field(&self.text).or_else(|| {
+            let (_, text) = json::other_spelling(self.has_any_case.then_some(object.text)?, &self.text).ok()??;
+            Json::parse(text).ok()
+        })
+    }
+}
+
 /// A name that no record has had.
 struct UnseenName {
-    name: String,
-    has_any_case: bool,
+    name: Name,
     /// Its position among the watched paths.
     position: usize,
     column: Option<usize>,
@@ -32,8 +55,7 @@ struct UnseenName {
 /// A name within a field, also within its arrays. It counts as absent only when a record has had the object around it.
 struct NestedName {
     column: usize,
-    names: Vec<String>,
-    has_any_case: bool,
+    names: Vec<Name>,
     report: SeenPaths,
 }
 
@@ -41,9 +63,7 @@ struct NestedName {
 #[derive(Clone)]
 struct Selected<'a> {
     column: usize,
-    names: Vec<String>,
-    /// Whether one of the names may have any letter case.
-    has_any_case: bool,
+    names: Vec<Name>,
     shape: &'a Shape,
 }
 
@@ -72,7 +92,7 @@ impl UndeclaredNames {
         let mut unseen = Vec::new();
         let mut paths = Vec::new();
         for (position, (name, has_any_case, column)) in names.enumerate() {
-            unseen.push(UnseenName { name: name.to_owned(), has_any_case, position, column });
+            unseen.push(UnseenName { name: Name::new(name, has_any_case), position, column });
             paths.push(Path { text: name.to_owned(), names: vec![name.to_owned()] });
         }
         Self { paths: SeenPaths::new(&paths), unseen: unseen.into(), nested, records: Cell::new(0) }
@@ -97,7 +117,7 @@ impl UndeclaredNames {
         };
         settle(&|unseen| unseen.column.is_some_and(|column| !row[column].is_null()));
         // A value that is no object is rejected later, and says nothing about the names.
-        let settle_name = |found: &str| settle(&|unseen| is_named(found, &unseen.name, unseen.has_any_case));
+        let settle_name = |found: &str| settle(&|unseen| unseen.name.matches(found));
         if !is_searched || json::members(value, &mut |found, _| settle_name(found)).is_ok() {
             self.paths.report(|line| millrace::log(Level::Trace, line));
         }
@@ -108,8 +128,8 @@ impl NestedName {
     /// Returns true if a record's value has it, and tells the broker what is new.
     fn is_in(&self, value: &[u8]) -> bool {
         let Some((outermost, inner)) = self.names.split_first() else { return true };
-        let field = Json::parse(value).ok().and_then(|object| field_of(object, outermost, self.has_any_case));
-        let Some(is_found) = field.and_then(|field| has_path(field, inner, self.has_any_case)) else { return false };
+        let field = Json::parse(value).ok().and_then(|object| outermost.field_of(object));
+        let Some(is_found) = field.and_then(|field| has_path(field, inner)) else { return false };
         if is_found {
             self.report.note(0);
         }
@@ -118,29 +138,16 @@ impl NestedName {
     }
 }
 
-fn is_named(found: &str, name: &str, has_any_case: bool) -> bool {
-    if has_any_case { found.eq_ignore_ascii_case(name) } else { found == name }
-}
-
-fn field_of<'a>(object: Json<'a>, name: &str, has_any_case: bool) -> Option<Json<'a>> {
-    object.field(name).or_else(|| {
-        let (_, text) = json::other_spelling(has_any_case.then_some(object.text)?, name).ok()??;
-        Json::parse(text).ok()
-    })
-}
-
 /// Returns true if a value or one of its elements has these names, and `None` if it has no object that could have them.
-fn has_path(value: Json<'_>, names: &[String], has_any_case: bool) -> Option<bool> {
+fn has_path(value: Json<'_>, names: &[Name]) -> Option<bool> {
     match (value.kind, names) {
         (_, []) => Some(true),
-        (Kind::Object, [name, rest @ ..]) => {
-            field_of(value, name, has_any_case).map_or(Some(false), |inner| has_path(inner, rest, has_any_case))
-        }
+        (Kind::Object, [name, rest @ ..]) => name.field_of(value).map_or(Some(false), |inner| has_path(inner, rest)),
         (Kind::Array, _) => {
             let mut scanner = Scanner::new(value.text).ok()?;
             scanner.enter().ok()?;
             let elements = std::iter::from_fn(|| scanner.next_element().ok()?.then(|| scanner.value().ok())?);
-            elements.filter_map(|element| has_path(element, names, has_any_case)).max()
+            elements.filter_map(|element| has_path(element, names)).max()
         }
         _ => None,
     }
@@ -153,12 +160,10 @@ fn nested_names<'a>(
 ) -> Vec<NestedName> {
     let (mut row, mut all) = (vec![None; width], Vec::new());
     for (column, Field { name, shape }) in fields {
-        let has_any_case = shape.has_any_case();
-        let mut selected =
-            Selected { column: *column, names: vec![name.clone()], has_any_case, shape: shape.of_value() };
+        let names = vec![Name::new(name, shape.has_any_case())];
+        let mut selected = Selected { column: *column, names, shape: shape.of_value() };
         while let Shape::Member(name, shape) = selected.shape {
-            selected.names.push(name.clone());
-            selected.has_any_case |= shape.has_any_case();
+            selected.names.push(Name::new(name, shape.has_any_case()));
             selected.shape = shape.of_value();
         }
         all.extend((selected.names.len() > 1).then(|| selected.clone()));
@@ -182,9 +187,10 @@ fn nested_names<'a>(
     }
     let is_innermost =
         |one: &&Selected| !all.iter().any(|it| it.names.len() > one.names.len() && it.names.starts_with(&one.names));
-    let watch = |Selected { column, names, has_any_case, .. }: &Selected| {
-        let report = SeenPaths::new(&[Path { text: names.join("."), names: names.clone() }]);
-        NestedName { column: *column, names: names.clone(), has_any_case: *has_any_case, report }
+    let watch = |Selected { column, names, .. }: &Selected| {
+        let texts = Vec::from_iter(names.iter().map(|name| name.text.clone()));
+        let report = SeenPaths::new(&[Path { text: texts.join("."), names: texts }]);
+        NestedName { column: *column, names: names.clone(), report }
     };
     all.iter().filter(is_innermost).map(watch).collect()
 }
@@ -219,10 +225,9 @@ fn follow<'a>(expr: &Expr, row: &[Option<Selected<'a>>], all: &mut Vec<Selected<
             .map(|it| (it.name.as_str(), &it.shape))?,
         _ => return None,
     };
-    let has_any_case =
-        outer.has_any_case || shape.has_any_case() || matches!(operation, Operation::Member | Operation::JsonMember);
-    let names = [outer.names, vec![name.to_owned()]].concat();
-    let inner = Selected { names, has_any_case, shape: shape.of_value(), column: outer.column };
+    let has_any_case = shape.has_any_case() || matches!(operation, Operation::Member | Operation::JsonMember);
+    let names = [outer.names, vec![Name::new(name, has_any_case)]].concat();
+    let inner = Selected { names, shape: shape.of_value(), column: outer.column };
     all.extend(all.iter().all(|it| it.names != inner.names).then(|| inner.clone()));
     Some(inner)
 }

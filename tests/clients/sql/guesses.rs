@@ -8,14 +8,17 @@ fn a_name_that_no_record_has_is_reported_also_if_it_is_declared_or_nested() {
     let Some(broker) = start() else { return };
     apply(&broker, &[("visits", "")]);
     produce(&broker, "visits", &[json!({"userId": 1, "address": {"City": "Oslo"}, "before": null})]);
-    let declared = ["--columns", "visits=USERID INT, address ROW<city TEXT, zip TEXT>"];
-    let said = ask(&broker, "SELECT USERID, address.city FROM visits", &declared).1;
-    has(&said, &["the field USERID in", "the field address.city in"]);
+    let declared = ["--columns", "visits=user_id INT, address ROW<town TEXT, zip TEXT>"];
+    let said = ask(&broker, "SELECT user_id, address.town FROM visits", &declared).1;
+    has(&said, &["the field user_id in", "the field address.town in"]);
     has(
-        &ask(&broker, "SELECT 1 AS one FROM visits WHERE address.city = 'Oslo'", &[]).1,
-        &["the field address.city in"],
+        &ask(&broker, "SELECT 1 AS one FROM visits WHERE address.town = 'Oslo'", &[]).1,
+        &["the field address.town in"],
     );
-    let said = ask(&broker, "SELECT userId, address.City, before.id FROM visits", &[]).1;
+    // A name in quotes is exact, also behind one without.
+    let said = ask(&broker, r#"SELECT "USERID", address."city" FROM visits"#, &[]).1;
+    has(&said, &["the field USERID in", "the field address.city in"]);
+    let said = ask(&broker, "SELECT USERID, address.city, before.id FROM visits", &[]).1;
     assert!(!said.contains("has not found"), "{said}");
 }
 
