@@ -104,7 +104,7 @@ impl Operator {
 
     /// Defines a look-up before windows, windows of windows, a self-join, a union, and a query on results.
     fn apply_queries_on_flights(&self) {
-        let hours = "TABLE(TUMBLE(TABLE flights, DESCRIPTOR(at), INTERVAL '1' HOUR))";
+        let hours = "TUMBLE(flights, at, INTERVAL '1' HOUR)";
         let hourly = format!(
             "SELECT a.name, count(*) AS n FROM {hours} f JOIN airlines a ON f.carrier = a.carrier WHERE delay > 0
              GROUP BY a.name, window_start"
