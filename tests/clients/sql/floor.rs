@@ -15,7 +15,7 @@ const SOURCE: &str = "partitions = 2\nconfig = { 'retention.ms' = -1 }";
 fn hourly(state: &str) -> String {
     format!(
         "partitions = 1\nconfig = {{ 'retention.ms' = -1 }}\n\
-         query = \"SELECT date_trunc('hour', _timestamp) AS hour, count(*) AS n FROM clicks GROUP BY 1\"\n\
+         query = \"SELECT window_start, count(*) AS n FROM TUMBLE(clicks, INTERVAL '1' HOUR) GROUP BY 1\"\n\
          [query]\nupstream-idle = '200ms'\nstate = '{state}'\n"
     )
 }
