@@ -367,6 +367,9 @@ class Query:
 
     def window_join(self, it: Relation) -> Relation:
         kind, step = self.rng.choice(["tumble", "hop"]), self.rng.choice([2, 5])
+        if self.has_one_state:
+            # The windows of a record go to different partitions, so it can be late for only some of them.
+            kind = "tumble"
         left, right = (self.windows(kind, side, [], step) for side in (it, self.other(has_time=True)))
         text = self.joined(self.join_kind(), " AND a.window_start = b.window_start AND a.window_end = b.window_end")
         return self.timed("window join", *map(text.format, left, right), has_time=False)
