@@ -27,6 +27,16 @@ def exceeds_first_precision(case: Case, where: Filter) -> bool:
     return first.column != where.column and len(where.value.as_tuple().digits) > first.size
 
 
+def is_in_added_struct(case: Case, where: Filter) -> bool:
+    """DuckDB fails with an internal error if it reads a single field of a struct that an older file lacks."""
+    struct = case.versions[0]
+    for name in where.path.split(".")[:-1]:
+        if name not in struct.parts:
+            return True
+        struct = struct.parts[name]
+    return False
+
+
 def known_flaw(reader: str, case: Case, where: Filter | None) -> str | None:
     if reader == "Spark" and any(it.column == "time" for it in case.type.walk()):
         return "has no time of day"

@@ -15,7 +15,7 @@ from harness.web import Refused, request
 
 from . import audit
 from .cases import PARTITIONS, PHASES, Case
-from .flaws import known_flaw, loses_null
+from .flaws import is_in_added_struct, known_flaw, loses_null
 from .programs import Run
 from .queries import Filter, new_filter, select
 from .readers import Table
@@ -86,7 +86,8 @@ class Trial:
         if reader == "DuckDB" and self.is_clock_ahead:
             # Through a catalog, DuckDB ignores the commits that are dated after its own time.
             table = Table(str(self.run.home / "lake/millrace" / case.name))
-        found = select(reader, self.run.spark, table, where)
+        prunes = where is None or not is_in_added_struct(case, where)
+        found = select(reader, self.run.spark, table, where, prunes)
         numbers = sorted(row["seq"] for row in found if verdicts.get(row["seq"], True) is not None)
         wanted = sorted(seq for seq, verdict in verdicts.items() if verdict)
         assert numbers == wanted, f"it gets the rows {numbers} instead of {wanted}"

@@ -64,13 +64,18 @@ def new_filter(dice: random.Random, path: str, of: Type, rows: list[Any]) -> Fil
     return Filter(path, of.column, dice.choice(["=", *COMPARISONS]), value)
 
 
-def select(reader: str, spark: Spark | None, table: Table, where: Filter | None) -> list[Any]:
-    """Returns all rows, or the column `seq` of those that pass a filter."""
+def select(reader: str, spark: Spark | None, table: Table, where: Filter | None, prunes: bool = True) -> list[Any]:
+    """Returns all rows, or the column `seq` of those that pass a filter. Without `prunes`, DuckDB reads all columns."""
     if reader == "pyiceberg":
         found = table.load().scan(*[where.expression(), ("seq",)] if where else []).to_arrow()
     elif reader == "DuckDB":
         with table.duckdb() as cursor:
-            found = cursor.sql(f"SELECT seq FROM t WHERE {where.sql()}" if where else "FROM t").to_arrow_table()
+            if not prunes:
+                cursor.execute("SET disabled_optimizers = 'unused_columns'")
+            try:
+                found = cursor.sql(f"SELECT seq FROM t WHERE {where.sql()}" if where else "FROM t").to_arrow_table()
+            finally:
+                cursor.execute("RESET disabled_optimizers")
     else:
         assert spark
         found = spark.select(table, "seq", where.sql(is_spark=True)) if where else spark.select(table)
