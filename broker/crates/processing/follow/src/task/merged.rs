@@ -94,7 +94,6 @@ impl Task {
             let has_records = taken.is_some();
             let is_idle = !has_records && !is_released && merge.cursor().scanned == cursor.scanned;
             work.codec = merge.codec;
-            work.timekeeper.note_scanned();
             if let Some(record) =
                 stopped_at.filter(|at| skips_first && taken.as_ref().is_some_and(|it| it.0.offsets == [*at]))
             {
@@ -103,6 +102,9 @@ impl Task {
                 let handled = self.process_taken(&taken, is_in_turn, work).await?;
                 work.timekeeper.merge_mut()?.defer((&taken, is_in_turn), handled, cursor)?;
             }
+            // Records that have missed their turns are in the order of the log. With the time that their scan releases,
+            // those of one writer would make those of the next one late.
+            work.timekeeper.note_scanned();
             let offset = work.timekeeper.merge_mut()?.offset();
             work.timekeeper.postponement.has_backlog = !is_idle || end < partition.last_stable_offset();
             self.close_windows(offset, work).await?;
