@@ -124,6 +124,8 @@ pub(super) fn compress(level: i32, from: &[u8], out: &mut Vec<u8>) -> Result<(),
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut to = FrameEncoder::with_frame_info(info, out);
     to.write_all(from).map_err(|error| failed(Compression::Lz4, error))?;
+    // Without this, a frame of one block gets a content size, which Kafka's frames do not have.
+    to.flush().map_err(|error| failed(Compression::Lz4, error))?;
     to.finish().map(|_| ()).map_err(|error| failed(Compression::Lz4, error))
 }
 
