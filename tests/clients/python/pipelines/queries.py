@@ -336,6 +336,9 @@ class Query:
                 f"SELECT {self.aggregates(keys)}, window_time AS t FROM {{}} GROUP BY {', '.join(groups)}, window_time"
             )
             text += self.having()
+        if self.has_one_state and kind.endswith("in session"):
+            # The rank would be a second step, whose own floor can make a correction late that names no record.
+            kind, text = "rows in session", "SELECT k, g, v, d, window_time AS t FROM {}"
         return self.timed(kind, *map(text.format, sources))
 
     def joined(self, kind: str, condition: str) -> str:
