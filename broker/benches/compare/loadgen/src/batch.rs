@@ -95,6 +95,8 @@ fn compress(data: &[u8]) -> Res<Vec<u8>> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
     encoder.write_all(data)?;
+    // Without this, a frame of one block gets a content size.
+    encoder.flush()?;
     Ok(encoder.finish()?)
 }
 
