@@ -87,7 +87,11 @@ fn a_strongly_compressed_value_gets_the_limits_of_its_text() {
     let line = format!(r#"10.0.0.1 - bob [10/Oct/2026:13:55:36 -0700] "GET /a?{query} HTTP/1.1" 200 1 "-" "curl""#);
     let grok = json!({"decode": "gzip", "format": "grok", "patterns": ["%{COMBINEDAPACHELOG}"]});
     let xml = json!({"decode": "gzip", "format": "xml"});
-    for (config, text) in [(grok, line), (xml, format!("<a>{}</a>", "<b/>".repeat(LARGE / 4)))] {
+    // The JSON for this pair, and for these items, is larger than what gzip may produce.
+    let items = (xml.clone(), format!("<a>{}</a>", r#"<i n="1">x</i>"#.repeat(LARGE / 14)));
+    let logfmt = json!({"decode": "gzip", "format": "logfmt"});
+    let pair = format!("text=\"{}\"", "a b\t".repeat(LARGE / 4));
+    for (config, text) in [(grok, line), (xml, format!("<a>{}</a>", "<b/>".repeat(LARGE / 4))), items, (logfmt, pair)] {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(text.as_bytes()).unwrap();
         let value = encoder.finish().unwrap();

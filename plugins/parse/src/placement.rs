@@ -132,19 +132,23 @@ fn checked(json: Vec<u8>) -> Result<Vec<u8>, ParseError> {
     }
 }
 
+/// Returns the most bytes that may result from an input of this size.
+const fn max_size(config: &Config, input_bytes: usize) -> usize {
+    // A control character becomes six bytes of JSON, and the field that has it may stay.
+    input_bytes.saturating_mul(8).saturating_add(config.max_growth)
+}
+
 /// Parses the inputs of one record, which share its limits.
 struct RecordParser<'a> {
     config: &'a Config,
-    max_size: usize,
+    value_bytes: usize,
     /// The number of bytes that gzip may still produce.
     budget: usize,
 }
 
 impl<'a> RecordParser<'a> {
     fn new(config: &'a Config, value: &[u8]) -> Self {
-        // A control character becomes six bytes of JSON, and the field that has it may stay.
-        let max_size = 8 * value.len() + config.max_growth;
-        Self { config, max_size, budget: max_size }
+        Self { config, value_bytes: value.len(), budget: max_size(config, value.len()) }
     }
 
     fn decode<'i>(&mut self, input: &'i [u8]) -> Result<Cow<'i, [u8]>, ParseError> {
@@ -169,7 +173,12 @@ impl<'a> RecordParser<'a> {
     }
 
     fn check_size(&self, new_value: &[u8]) -> Result<(), ValueError> {
-        if new_value.len() > self.max_size { Err(ParseError::too_large().about(None)) } else { Ok(()) }
+        // A text may give the same result whether or not it was compressed.
+        let unpacked_bytes = max_size(self.config, self.value_bytes) - self.budget;
+        if new_value.len() > max_size(self.config, self.value_bytes + unpacked_bytes) {
+            return Err(ParseError::too_large().about(None));
+        }
+        Ok(())
     }
 
     fn finish(&self, field: &Path, new_value: Vec<u8>) -> Result<Change, ValueError> {
