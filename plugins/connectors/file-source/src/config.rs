@@ -25,7 +25,7 @@ pub const FIELDS: &[Field] = &[
         "csv.escape.text",
         "Whether the apostrophes are removed that file-sink puts before texts. By default they are in files like its own.",
     ),
-    Field::integer("max.line.bytes", "A longer line or CSV row is rejected.").default("1000000"),
+    Field::integer("max.line.bytes", "A longer line or CSV row is rejected.").default("1048576"),
     Field::integer("poll.interval.ms", "The longest time between two checks for new lines.").default("1000"),
     Field::integer("rotate.wait.ms", "A rotated file is followed until it has not changed for this time.")
         .default("5000"),

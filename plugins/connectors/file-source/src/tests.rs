@@ -169,6 +169,14 @@ fn a_large_file_is_read_in_several_polls() {
 }
 
 #[test]
+fn the_longest_line_that_a_topic_accepts_is_read_by_default() {
+    both(&[], |files| {
+        files.append("a.log", "x".repeat(1_048_500) + "\n");
+        assert_eq!(Vec::from_iter(files.read().iter().map(String::len)), [1_048_500]);
+    });
+}
+
+#[test]
 fn a_long_line_is_rejected_once() {
     both(&[("max.line.bytes", "4")], |files| {
         files.append("a.log", "1234\r\n12345");

@@ -29,7 +29,7 @@ pub const TIMEOUT: Field =
 /// The definition of `mqtt.max.message.bytes`.
 pub const MAX_BYTES: Field =
     Field::integer("mqtt.max.message.bytes", "The most bytes of a payload. A larger message is rejected.")
-        .default("1000000");
+        .default("1048576");
 
 const DEFAULT_PORT: u16 = 1883;
 const DEFAULT_TLS_PORT: u16 = 8883;

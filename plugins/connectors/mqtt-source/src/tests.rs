@@ -61,6 +61,19 @@ fn an_oversized_message_is_rejected_and_the_next_is_read() {
 }
 
 #[test]
+fn a_message_of_almost_a_mebibyte_is_read_by_default() {
+    let (source, mut server) = open(ACCEPTED, &[]);
+    // The packet has 63 * 2^14 bytes, of which its MQTT topic takes three.
+    let payload = vec![b'x'; (63 << 14) - 3];
+    let bytes = [b"\x30\x80\x80\x3f\x00\x01b".as_slice(), &payload].concat();
+    let writer = std::thread::spawn(move || server.write_all(&bytes).map(|()| server));
+    let polled = poll_until(&mut source.unwrap(), 1).unwrap();
+    let lengths = Vec::from_iter(polled.records().map(|(_, record, _)| record.text().map(str::len)));
+    assert_eq!(lengths, [Some(payload.len())]);
+    writer.join().unwrap().unwrap();
+}
+
+#[test]
 fn the_messages_before_a_failure_are_stored_first() {
     let (source, server) = open(&[ACCEPTED, b"\x30\x04\x00\x01ax"].concat(), &[]);
     server.shutdown(Shutdown::Write).unwrap();
