@@ -105,6 +105,10 @@ fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
         assert_eq!(author.types(&format!("millrace consume {name} --values"), dir.path()), format!("{stored}\n"));
     }
     check_json_plugin("jq", &["escapes"], |records| run("jq", "{ filter = '.b' }", records));
+    // Each match in the longest text is replaced within the default limit on memory.
+    let long_text = json!({"value": format!("\"{}\"", "word ".repeat(200_000))});
+    let replaced = run("jq", r#"{ filter = 'gsub(" "; "--") | length' }"#, &[long_text]);
+    assert_eq!(replaced[0]["value"], "1200000");
     compare_with_connect(&[
         (json!({"type": "ExtractField$Value", "field": "user"}), "jq", "{ filter = '.user' }"),
         (json!({"type": "HoistField$Value", "field": "all"}), "jq", "{ filter = '{all: .}' }"),

@@ -45,7 +45,8 @@ impl TryFrom<Table> for Config {
 }
 
 fn standard_definitions() -> Vec<Def> {
-    jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).collect()
+    let own = load::parse(include_str!("substitution.jq"), |parser| parser.defs()).expect("the definitions are valid");
+    jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).chain(own).collect()
 }
 
 fn compile(definitions: Vec<Def<&str>>, code: &str) -> Result<Filter<JustLut<Val>>, Vec<String>> {
@@ -137,6 +138,20 @@ mod tests {
     #[test]
     fn the_examples_of_the_readme_are_true() {
         Tested(run).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn each_match_is_replaced() {
+        for (filter, result) in [
+            (r#"gsub("A"; "-"; "i")"#, r#""-b-c""#),
+            (r#"gsub("a(?<next>.)"; .next + "!")"#, r#""b!c!""#),
+            (r#"gsub("x"; error)"#, "unchanged"),
+            (r#"sub("a"; "-"; "")"#, r#""-bac""#),
+            (r#"[gsub("c"; "1", "2")]"#, r#"["aba1","aba2"]"#),
+            (r#"gsub("a"; empty)"#, "dropped"),
+        ] {
+            assert_eq!(Tested(run).run(&format!("{{ filter = '{filter}' }}"), r#""abac""#), result, "{filter}");
+        }
     }
 
     fn with_placeholders(filter: &str) -> String {
