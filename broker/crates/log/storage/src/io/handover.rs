@@ -23,8 +23,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const INTERVAL: Duration = Duration::from_millis(4);
 /// The same while another call is blocked. Many are likely to follow, and their delays would add up.
 const SHORT_INTERVAL: Duration = Duration::from_micros(100);
-/// After this many intervals without a call, the watch sleeps until the next one.
-const QUIET_INTERVALS: u32 = 32;
+/// After this many intervals without a call, the watch sleeps until the next one. Waking it costs as much as one interval.
+const QUIET_INTERVALS: u32 = 2;
 /// The value of [`Calls::edges`] after the watch has ended.
 const HANDED_OVER: u64 = u64::MAX;
 
