@@ -225,7 +225,7 @@ pub(crate) fn instantiate<T: Mode>(
     store.limiter(|state| &mut state.as_mut().memory);
     if let Interruption::Epochs { .. } = interrupt {
         store.epoch_deadline_callback(|mut store| {
-            store.data_mut().as_mut().tick()?;
+            store.data_mut().as_mut().keep_time()?;
             Ok(UpdateDeadline::Continue(1))
         });
     }

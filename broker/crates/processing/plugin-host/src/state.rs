@@ -86,7 +86,7 @@ pub(crate) struct State {
     pub(crate) cancel: CancelToken,
     /// `None` until the first tick of the call.
     pub(crate) timer: Option<CallTimer>,
-    /// The last tick that a function of the host has seen. `None` if ticks do not limit the call.
+    /// The last tick that was handled. `None` if ticks do not limit the call.
     pub(crate) seen_tick: Option<u64>,
 }
 
@@ -326,8 +326,8 @@ impl State {
         self.log(if output == Output::Stderr { Level::Warn } else { Level::Info }, line);
     }
 
-    /// Does the same as [`Self::tick`] if there has been one. wasmtime checks the epoch in loops and at the entries of the guest's
-    /// functions, so it would not interrupt a long sequence of calls of the host.
+    /// Handles the last tick, unless that is done. Functions of the host call it, too: wasmtime checks the epoch in loops and
+    /// at the entries of the guest's functions, so it would not interrupt a long sequence of calls of the host.
     #[inline]
     pub(crate) fn keep_time(&mut self) -> Result<(), Fault> {
         let now = ticker::ticks();
@@ -338,7 +338,7 @@ impl State {
     }
 
     /// Fails if the call has exceeded its time or is cancelled. Called at each tick.
-    pub(crate) fn tick(&mut self) -> Result<(), Fault> {
+    fn tick(&mut self) -> Result<(), Fault> {
         let now = ThreadTime { cpu: nanoseconds(ClockId::ThreadCPUTime), wall: nanoseconds(ClockId::Monotonic) };
         if self.limits.is_some_and(|limits| !limits.extra_time().is_zero()) {
             keep_priority(now);
