@@ -228,9 +228,13 @@ impl Changelog {
         let topic = self.topic.id;
         let partition = self.partition;
         let now = io.clock.now();
+        // Under a steady load, the way to another thread would cost more than the few changes of a round.
+        let settled_bytes = state.try_settle();
         let take = move || {
             let (time, changes) = state.take_changes().map_err(FollowError::State)?;
-            state.settle().map_err(FollowError::State)?;
+            if settled_bytes.is_none() {
+                state.settle().map_err(FollowError::State)?;
+            }
             let checkpoint = time.map(|time| Checkpoint {
                 position: offset.get(),
                 time,
@@ -239,7 +243,7 @@ impl Changelog {
             });
             encode(&changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
-        let (batches, is_last) = io.compute(take).await??;
+        let (batches, is_last) = io.compute_for(settled_bytes.unwrap_or(usize::MAX), take).await??;
         if let Some(refused) = writer.produce(io, batches).await?.first() {
             return Err(FollowError::StateRefused(refused.reason.clone()));
         }

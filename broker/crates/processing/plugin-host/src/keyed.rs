@@ -97,6 +97,18 @@ impl KeyedStore {
         entries.check(())
     }
 
+    /// Settles the store, unless that or [`Self::take_changes`] could block. Returns the size of the changes to take.
+    pub fn try_settle(&self) -> Option<usize> {
+        let mut entries = self.lock();
+        // Undoing and clearing read the entries.
+        if entries.is_clearing || !entries.undo.is_empty() || entries.failure.is_some() {
+            return None;
+        }
+        entries.undo.shrink_to_fit();
+        let bytes = entries.bytes;
+        entries.values.try_settle(bytes).then(|| entries.changed.memory())
+    }
+
     /// Calls `visit` with the entries from `start` on, also expired ones, until it returns false. Blocks.
     pub fn visit_from(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> Result<(), Fault> {
         let mut entries = self.lock();

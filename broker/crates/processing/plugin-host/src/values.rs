@@ -28,6 +28,11 @@ pub trait Values: Send {
     fn settle(&mut self, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
+
+    /// Does the same if that needs neither a file nor a wait. Returns false otherwise.
+    fn try_settle(&mut self, _bytes: u64) -> bool {
+        true
+    }
 }
 
 impl Default for Box<dyn Values> {

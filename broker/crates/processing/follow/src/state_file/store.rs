@@ -105,19 +105,24 @@ impl Store {
             self.account.shrink_to(0);
             return Ok(());
         }
-        if let Content::Separate(entries) = &*content
-            && bytes <= self.max_memory.unwrap_or(MAX_SEPARATE_BYTES)
-        {
-            let memory = bytes + entries.array_bytes();
-            self.account.shrink_to(memory);
-            if self.account.grow_to(memory, Reach::WithHeadroom) {
-                return Ok(());
-            }
+        if self.settle_separate(&content, bytes) {
+            return Ok(());
         }
         let paged = self.paged(&mut content)?;
         self.account.shrink_to(self.wanted(paged));
         self.grow_cache(paged);
         paged.cache.trim()
+    }
+
+    /// Does the same for separate entries. Returns false if they are paged, or have to be.
+    fn settle_separate(&self, content: &Content, bytes: u64) -> bool {
+        let Content::Separate(entries) = content else { return false };
+        if bytes > self.max_memory.unwrap_or(MAX_SEPARATE_BYTES) {
+            return false;
+        }
+        let memory = bytes + entries.array_bytes();
+        self.account.shrink_to(memory);
+        self.account.grow_to(memory, Reach::WithHeadroom)
     }
 
     /// Answers its wish with the part that a division has allotted to it.
@@ -195,5 +200,10 @@ impl Values for StoreHandle {
 
     fn settle(&mut self, bytes: u64) -> io::Result<()> {
         self.0.settle(bytes)
+    }
+
+    fn try_settle(&mut self, bytes: u64) -> bool {
+        // A division holds the lock while it writes.
+        self.0.content.try_lock().is_ok_and(|content| self.0.settle_separate(&content, bytes))
     }
 }

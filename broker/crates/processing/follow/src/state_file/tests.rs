@@ -90,6 +90,25 @@ fn assert_filled(store: &KeyedStore, numbers: Range<u32>) {
 }
 
 #[test]
+fn a_store_settles_at_once_only_while_that_needs_no_file() {
+    let node = Node::new(MIB);
+    let store = node.store(&Tenant::NODE);
+    store.restore((key(0), Some(value(0, 4000))));
+    assert_eq!(store.try_settle(), Some(0));
+    assert!(node.files.memory() > 4000, "{} bytes are counted", node.files.memory());
+
+    (1..500).for_each(|number| store.restore((key(number), Some(value(number, 4000)))));
+    assert_eq!((store.try_settle(), node.disk.files().len()), (None, 0));
+    store.settle().unwrap();
+    assert_eq!((store.try_settle(), node.disk.files().len()), (None, 1));
+    assert_filled(&store, 0..500);
+
+    let cleared = node.store(&Tenant::NODE);
+    cleared.clear();
+    assert_eq!(cleared.try_settle(), None);
+}
+
+#[test]
 fn a_store_takes_memory_and_a_file_only_while_it_has_entries() {
     let node = Node::new(MIB);
     let stores: Vec<_> = (0..1000).map(|_| node.store(&Tenant::NODE)).collect();

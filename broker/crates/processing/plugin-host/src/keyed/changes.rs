@@ -123,7 +123,8 @@ impl AcceptedChanges {
         self.needed as u64
     }
 
-    const fn memory(&self) -> usize {
+    /// Returns the memory of all changes, including outdated ones.
+    pub const fn memory(&self) -> usize {
         self.bytes.len() + self.slots.len() * size_of::<Slot>()
     }
 
