@@ -16,6 +16,7 @@ use crate::task::Task;
 use futures::FutureExt as _;
 use millrace_client::GroupOffset;
 use millrace_model::TopicId;
+use millrace_partition::{PartitionHandle, Waiter};
 use millrace_topic_io::output::OutputBatch;
 use millrace_topic_io::{Pace, TopicIo};
 use std::sync::{Arc, OnceLock};
@@ -23,14 +24,13 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The interval of a chain whose records come from other chains. It is shorter than theirs, so it follows each of their
 /// rounds at once.
 const FED_INTERVAL: Duration = Duration::from_millis(45);
-/// The longest time for which such a chain waits for the rest of their markers, and how often it looks.
+/// The longest time for which such a chain waits for the rest of their markers.
 const MARKER_WAIT: Duration = Duration::from_millis(12);
-const MARKER_CHECK: Duration = Duration::from_millis(1);
 /// A round stops waiting for its tasks when none has contributed for this time.
 const CONTRIBUTION_WAIT: Duration = Duration::from_millis(30);
 /// The longest time for which it collects contributions.
@@ -58,6 +58,8 @@ struct JoinRequest {
 pub(crate) struct Participant {
     /// The generation of the shared producer, if that is ready.
     pub generation: Option<u64>,
+    /// When the round has begun.
+    pub began: Instant,
     contributions: mpsc::UnboundedSender<Contribution>,
     requests: mpsc::UnboundedSender<Request>,
 }
@@ -125,8 +127,14 @@ async fn await_markers(io: &TopicIo, topic: TopicId) {
     let deadline = Instant::now() + MARKER_WAIT;
     let led = topic.numbered().filter(|(_, partition)| partition.leader == io.cluster.node_id());
     let logs: Vec<_> = led.filter_map(|(index, _)| io.partitions.get(topic.at(index))).collect();
-    while Instant::now() < deadline && logs.iter().any(|log| log.last_stable_offset() < log.log_end()) {
-        sleep(MARKER_CHECK).await;
+    let is_open = |log: &&PartitionHandle| log.last_stable_offset() < log.log_end();
+    while let Some(log) = logs.iter().find(is_open).filter(|_| Instant::now() < deadline) {
+        let waiter = Waiter::new();
+        let _waiting = log.wait(&waiter);
+        // A marker that came before the registration wakes nobody.
+        if is_open(&log) && timeout_at(deadline, waiter.woken()).await.is_err() {
+            return;
+        }
     }
 }
 
@@ -137,12 +145,13 @@ async fn collect(
     generation: Option<u64>,
 ) -> (Vec<Contribution>, usize) {
     let (sender, mut receiver) = mpsc::unbounded_channel();
+    let began = Instant::now();
     let mut participants = 0;
     let mut admit = |request, contributions: mpsc::UnboundedSender<Contribution>| {
         participants += 1;
         match request {
             Request::Join(JoinRequest { reply, requests, .. }) => {
-                drop(reply.send(Participant { generation, contributions, requests }));
+                drop(reply.send(Participant { generation, began, contributions, requests }));
             }
             Request::Late(late, joined) if joined == generation => drop(contributions.send(late)),
             Request::Late(late, _) => late.reply.send(Outcome::NotCommitted).unwrap_or_default(),
@@ -157,8 +166,8 @@ async fn collect(
     let while_open = sender.downgrade();
     drop(sender);
     let mut contributions = Vec::new();
-    let latest = Instant::now() + LONGEST_COLLECTION;
-    let mut deadline = Instant::now() + CONTRIBUTION_WAIT;
+    let latest = began + LONGEST_COLLECTION;
+    let mut deadline = began + CONTRIBUTION_WAIT;
     loop {
         tokio::select! {
             biased;

@@ -257,6 +257,9 @@ impl Task {
                 claim.ahead_of_cleaner = Some(self.io.clock.now());
             }
             let round = if is_behind { None } else { self.chain.rounds.join(self, timekeeper.is_fed()).await };
+            if let Some(round) = &round {
+                timekeeper.await_release(self, &partition, (offset, claim.progress), round.began).await?;
+            }
             let round = round.filter(|_| absence.is_over()).zip(self.max_held_batch());
             self.account.await_turn().await;
             self.await_rights().await;

@@ -31,10 +31,12 @@ use millrace_topic_io::chunk;
 use query::QueryRole;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// How long an aggregate waits for its first survey. Without one, its state only grows.
 const FIRST_SURVEY: Duration = Duration::from_secs(1);
+/// How long a task waits for the survey of its round. That is half of the time for which the round waits for the task.
+const SURVEY_OF_ROUND: Duration = Duration::from_millis(15);
 /// How long a failure in a call without records is listed. The task repeats the call sooner.
 const FAILURE_LISTED: Duration = Duration::from_secs(30);
 
@@ -184,6 +186,28 @@ impl Timekeeper {
                 () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() => {}
             }
         }
+    }
+
+    /// Waits a moment for a survey that can release the new records of a merged topic in the round that has begun at
+    /// `began`. They would otherwise be scanned in one transaction, and processed in another one after the next survey.
+    pub async fn await_release(
+        &mut self,
+        task: &Task,
+        partition: &PartitionHandle,
+        (offset, committed): (Offset, Progress),
+        began: Instant,
+    ) -> Result<(), FollowError> {
+        let stable = partition.last_stable_offset();
+        let has_new_records = self.merge.as_ref().is_some_and(|merge| merge.cursor().scanned < stable);
+        let needs_release = has_new_records && !self.ordering.is_any_order;
+        let are_surveys_quick = self.survey.as_ref().is_some_and(|survey| survey.took < SURVEY_OF_ROUND);
+        let Some((watcher, surveys)) = self.watcher.as_mut().filter(|_| needs_release && are_surveys_quick) else {
+            return Ok(());
+        };
+        watcher.ask_since(began);
+        let is_fresh = |survey: &Option<Arc<Survey>>| survey.as_ref().is_some_and(|survey| survey.began >= began);
+        drop(timeout_at(began + SURVEY_OF_ROUND, surveys.wait_for(is_fresh)).await);
+        self.read_upstream(task, partition, offset, committed).await
     }
 
     /// Brings the horizon up to date, also that of the state and of the merge.

@@ -7,6 +7,7 @@
 mod distant;
 mod pace;
 mod resting;
+mod summary;
 
 use crate::FollowError;
 use crate::lineage::Feeder;
@@ -21,15 +22,16 @@ use millrace_model::{IntoOrdered as _, LeaderEpoch, Message, PartitionId, Timest
 use millrace_plugins::Horizon;
 use millrace_problems::{Code, Slot};
 use millrace_topic_io::TopicIo;
-use pace::Pace;
+use pace::{Flow, Pace};
 use resting::RestingWatcher;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use summary::Summary;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// The pause after a survey that has found a change, and after one that has found none.
 pub(crate) const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(250));
@@ -71,8 +73,7 @@ pub(crate) struct UpstreamPartition {
     pub unchanged_since: Instant,
     /// Since when it has had no records that count, by the monotonic clock. Unlike the timers, that moves with the clock of a sandbox.
     quiet_since: Timestamp,
-    /// The end of its log, if that is known.
-    end: Option<i64>,
+    flow: Flow,
     reconnection: Reconnection,
     /// Whether its `idle-timeout` closes open windows before they are a problem.
     times_out_soon: bool,
@@ -101,41 +102,47 @@ pub(crate) struct Survey {
     pub began: Instant,
     /// The same by the monotonic clock.
     pub began_ms: Timestamp,
+    /// The time until it was complete.
+    pub took: Duration,
     /// The partitions, by their topic, the name of the attachment, and their number.
     pub partitions: BTreeMap<(Arc<str>, Arc<str>, PartitionId), UpstreamPartition>,
+    /// It is computed at its first use, so the partitions must be complete by then.
+    summary: OnceLock<Summary>,
 }
 
 impl Survey {
+    const fn new(lineage: u64, began: Instant, began_ms: Timestamp) -> Self {
+        Self { lineage, began, began_ms, took: Duration::ZERO, partitions: BTreeMap::new(), summary: OnceLock::new() }
+    }
+
+    fn summary(&self) -> &Summary {
+        self.summary.get_or_init(|| Summary::of(self.partitions.values()))
+    }
+
     /// Returns the time of the slowest partition that has not been caught up for `idle`, and that of the slowest one that has.
     pub fn slowest(&self, idle: Duration) -> (Option<i64>, Option<i64>) {
-        let is_idle = |it: &UpstreamPartition| {
-            it.activity == Activity::CaughtUp && duration_of(self.began_ms.since(it.quiet_since)) >= idle
-        };
-        let of = |wanted| self.partitions.values().filter(|it| is_idle(it) == wanted).map(|it| it.progress.time).min();
-        (of(false), of(true))
+        self.summary().slowest(|quiet_since| duration_of(self.began_ms.since(quiet_since)) >= idle)
     }
 
     /// Returns the time of the earliest result that a partition owes although it may be idle.
     pub fn owed(&self) -> Option<i64> {
-        self.partitions.values().map(|partition| partition.progress.owes).filter(|time| *time > 0).min()
+        self.summary().owed
     }
 
     /// Returns when a partition has last had records that count, by the monotonic clock.
     pub fn last_activity(&self) -> Option<Timestamp> {
-        self.partitions.values().map(|partition| partition.quiet_since).max()
+        self.summary().last_activity
     }
 
     /// Returns the time of the slowest partition that has a backlog. One that keeps up with a steady load has none, and
     /// its times may stay days behind those of another.
     pub fn slowest_reader(&self) -> Option<i64> {
-        let readers = self.partitions.values().filter(|partition| partition.activity == Activity::Reading);
-        let behind = readers.filter(|partition| partition.pace.is_none_or(|pace| !pace.keeps_up));
-        behind.map(|partition| partition.progress.time).min()
+        self.summary().slowest_reader
     }
 
     /// Returns the largest timestamp that any partition has written.
     pub fn latest(&self) -> i64 {
-        self.partitions.values().map(|it| it.progress.written).max().unwrap_or(0)
+        self.summary().latest
     }
 
     /// Returns false if its slowest partitions only wait for plugins further upstream.
@@ -227,6 +234,8 @@ struct TaskNeeds {
     needs_time: AtomicBool,
     /// Ends the present rest, or else prevents the next one.
     asked: Notify,
+    /// The latest moment from which one of them waits for a survey. It ends the pause after an earlier survey.
+    wanted_since: watch::Sender<Option<Instant>>,
 }
 
 impl Watcher {
@@ -255,6 +264,18 @@ impl Watcher {
         self.needs.asked.notify_one();
     }
 
+    /// Has a survey taken at once, unless one has begun at this moment or later.
+    pub fn ask_since(&self, moment: Instant) {
+        let is_later = |wanted: &mut Option<Instant>| {
+            let former = *wanted;
+            *wanted = former.max(Some(moment));
+            *wanted != former
+        };
+        if self.needs.wanted_since.send_if_modified(is_later) {
+            self.ask();
+        }
+    }
+
     /// Notes that a task needs the stream time without records, so that partitions on other nodes are always watched.
     pub fn note_need_of_time(&self) {
         if !self.needs.needs_time.swap(true, Ordering::Relaxed) {
@@ -273,6 +294,7 @@ async fn run(
 ) {
     let needs = Arc::clone(&resting.needs);
     let read = &needs.read;
+    let mut wanted_since = needs.wanted_since.subscribe();
     let mut succeeded = Instant::now();
     loop {
         let lineage = resting.rest.begin_reading(io, needs.needs_time.load(Ordering::Relaxed));
@@ -282,8 +304,7 @@ async fn run(
         if last.as_ref().is_some_and(|last| last.lineage != lineage.since) {
             read.store(0, Ordering::Relaxed);
         }
-        let began_ms = io.clock.monotonic();
-        let mut survey = Survey { lineage: lineage.since, began, began_ms, partitions: BTreeMap::new() };
+        let mut survey = Survey::new(lineage.since, began, io.clock.monotonic());
         if let Some(stall) = resting.events.last_stall(&*io.clock) {
             reconnection.note_outage(stall);
         }
@@ -291,6 +312,7 @@ async fn run(
         for feeder in &lineage.feeders {
             taken = taken.and(add(io, &image, feeder, last.as_deref(), reconnection, &mut survey).await);
         }
+        survey.took = began.elapsed();
         let is_changed = survey.partitions.values().any(|it| it.unchanged_since >= began || it.time_since >= began);
         let is_all_idle = taken.is_ok() && survey.slowest(lineage.upstream_idle).0.is_none();
         let problem = match taken {
@@ -321,10 +343,14 @@ async fn run(
             (Some(held), None) => held.clear(),
             (None, _) => {}
         }
-        // A survey of thousands of partitions takes long, and must leave time for other work.
         let usual = if is_changed { PAUSE.0 } else { PAUSE.1 };
         let pause = if needs.needs_time.load(Ordering::Relaxed) { usual } else { PAUSE_WITHOUT_NEED };
-        sleep(pause.max(began.elapsed().min(Duration::from_secs(1)))).await;
+        // A survey of thousands of partitions takes long, and must leave time for other work.
+        let earliest = Instant::now() + began.elapsed().min(Duration::from_secs(1));
+        drop(timeout(pause, wanted_since.wait_for(|wanted| *wanted > Some(began))).await);
+        if Instant::now() < earliest {
+            sleep_until(earliest).await;
+        }
         let latest = surveys.borrow().clone();
         if let Some(survey) = latest.filter(|_| may_rest) {
             resting.wait(io, &survey).await;
@@ -368,9 +394,8 @@ async fn add(
         }
         let quiet = before.filter(|before| before.is_quiet_until(progress, last_commit, is_paused));
         // Under a steady flow of records that do not count, a task is never quite at the end of its log.
-        let keeps_up = !is_merged(&topic.name)
-            && quiet
-                .is_some_and(|before| offset > before.last_commit.0 && before.end.is_some() && offset >= before.end);
+        let flow = Flow::after(quiet.map(|before| before.flow), offset, end, now);
+        let keeps_up = flow.keeps_up && !is_merged(&topic.name);
         let activity = match offset.zip(end) {
             _ if is_paused => Activity::Paused,
             _ if partition.leader.get() < 0 => Activity::Leaderless,
@@ -396,7 +421,7 @@ async fn add(
             last_commit,
             unchanged_since: unchanged.map_or(now, |before| before.unchanged_since),
             quiet_since: quiet.map_or(now_ms, |before| before.quiet_since),
-            end,
+            flow,
             reconnection,
             times_out_soon,
             time_since: before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since),
@@ -424,7 +449,7 @@ pub(crate) mod tests {
                 last_commit,
                 unchanged_since: since,
                 quiet_since: Timestamp::new(-1000 * seconds.cast_signed()),
-                end: Some(0),
+                flow: Flow::after(None, Some(0), Some(0), since),
                 reconnection: Reconnection::default(),
                 times_out_soon: false,
                 time_since: since,
@@ -433,10 +458,8 @@ pub(crate) mod tests {
             (("in".into(), "p".into(), PartitionId::new(index)), partition)
         };
         Survey {
-            lineage: 1,
-            began,
-            began_ms: Timestamp::new(0),
             partitions: (0..).zip(partitions).map(partition).collect(),
+            ..Survey::new(1, began, Timestamp::new(0))
         }
     }
 

@@ -169,7 +169,10 @@ impl Releases {
     fn propose(&mut self, time: i64, before: i64, end: Offset) {
         self.current.before = self.current.before.min(before);
         // With a new end for each survey, a task that is behind would never reach one.
-        self.next.get_or_insert((Release { time: time.max(self.current.time), before }, end));
+        let is_worth_keeping = |(release, own_end): (Release, Offset)| release != self.current && own_end < end;
+        if !self.next.is_some_and(is_worth_keeping) {
+            self.next = Some((Release { time: time.max(self.current.time), before }, end));
+        }
     }
 
     /// Notes the offset up to which the log is scanned.
@@ -236,6 +239,22 @@ mod tests {
         assert_eq!(before(&busy, false, 5), 101, "the only writer");
         assert_eq!([before(&quiet, false, 5), before(&idle, false, 5), before(&idle, false, 4)], [100, 101, 0]);
         assert_eq!([before(&quiet, true, 5), before(&busy, true, 5)], [i64::MAX, 100]);
+    }
+
+    #[test]
+    fn a_release_waits_for_an_earlier_one_only_if_that_comes_sooner_and_advances() {
+        let time_after = |proposals: &[(i64, i64)], scanned| {
+            let mut releases = Releases { current: Release { time: 10, before: 11 }, next: None };
+            for &(time, end) in proposals {
+                releases.propose(time, time + 1, Offset::new(end));
+            }
+            releases.pass(Offset::new(scanned));
+            releases.current.time
+        };
+        assert_eq!(time_after(&[(10, 5), (30, 9)], 9), 30, "the first one repeats the current release");
+        assert_eq!(time_after(&[(20, 9), (30, 9)], 9), 30, "both hold at the same offset");
+        assert_eq!(time_after(&[(20, 5), (30, 9)], 5), 20, "a task that is behind advances");
+        assert_eq!(time_after(&[(10, 5), (30, 9)], 8), 10, "no release holds before its end");
     }
 
     #[tokio::test(start_paused = true)]

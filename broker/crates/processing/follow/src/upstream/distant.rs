@@ -9,7 +9,6 @@ use crate::outage::Reconnection;
 use millrace_metadata::{Image, StepName, topic_of_file};
 use millrace_model::{Message, TopicId, lock, message};
 use millrace_topic_io::TopicIo;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -47,7 +46,7 @@ impl DistantSurveys {
         }
         let began = Instant::now();
         let began_ms = io.clock.monotonic();
-        let mut survey = Survey { lineage: 0, began, began_ms, partitions: BTreeMap::new() };
+        let mut survey = Survey::new(0, began, began_ms);
         for feeder in Feeder::all_before(image, self.topic) {
             add(io, image, &feeder, last.as_ref(), Reconnection::default(), &mut survey).await.ok()?;
         }

@@ -1,5 +1,6 @@
 //! Tells a backlog from a steady load. Under either, an upstream partition has unread records in every survey.
 
+use super::PAUSE;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -35,6 +36,29 @@ impl Pace {
     }
 }
 
+/// Whether a plugin has processed all records that its partition had a moment ago.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Flow {
+    /// The committed offset and the end of the log in an earlier survey, and the time of that survey.
+    offset: Option<i64>,
+    end: Option<i64>,
+    since: Instant,
+    pub keeps_up: bool,
+}
+
+impl Flow {
+    /// Returns the flow at a committed offset and an end of the log. `before` is that of the survey before.
+    pub fn after(before: Option<Self>, offset: Option<i64>, end: Option<i64>, now: Instant) -> Self {
+        // Surveys that a round asks for can follow each other more closely than the commits of the plugin.
+        if let Some(recent) = before.filter(|before| now.duration_since(before.since) < PAUSE.0) {
+            return recent;
+        }
+        let keeps_up =
+            before.is_some_and(|before| offset > before.offset && before.end.is_some() && offset >= before.end);
+        Self { offset, end, since: now, keeps_up }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,6 +74,19 @@ mod tests {
             pace = Some(next);
         }
         found
+    }
+
+    #[test]
+    fn a_flow_is_judged_over_a_whole_pause_however_often_it_is_surveyed() {
+        let start = Instant::now();
+        let mut flow = None;
+        // Each survey has its time in milliseconds, the offset and the end. The plugin stops after the third one.
+        let surveys = [(0, 0, 10), (50, 5, 15), (100, 10, 20), (150, 10, 25), (200, 10, 30)];
+        let found = surveys.map(|(time, offset, end)| {
+            let now = start + Duration::from_millis(time);
+            flow.insert(Flow::after(flow, Some(offset), Some(end), now)).keeps_up
+        });
+        assert_eq!(found, [false, false, true, true, false]);
     }
 
     #[test]
