@@ -56,7 +56,9 @@ def service(run: Run, name: str, jars: Path, options: list[str], *args: object) 
     path = f"{classes}:{jars}/*"
     if not (classes / f"{name}.class").exists():
         sources = [SOURCES / f"{name}.java", SOURCES / "Events.java"]
-        subprocess.run(["javac", "-proc:none", "-cp", path, "-d", classes, *sources], check=True)
+        # Flink reads the classes of its functions with a library that knows no later format.
+        release = ["--release", "17"] if name == "Flink" else []
+        subprocess.run(["javac", *release, "-proc:none", "-cp", path, "-d", classes, *sources], check=True)
     command = ["java", *options, f"-Djava.io.tmpdir={run.scratch}", "-cp", path, name, *map(str, args)]
     return serving(command, log)
 
