@@ -29,7 +29,7 @@ pub use bucket::{BucketRequests, BucketSample};
 pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use iceberg::{IcebergMetrics, SnapshotSample};
-pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
+pub use plugins::{Count, PartitionLag, PipelineMetrics, PluginMetrics};
 pub use process::ProcessUsage;
 pub use snapshot::{
     ClientSample, CommittedOffset, MOST_SERIES, PartitionSample, QueueSample, ReaderSample, ReplicationSample,

@@ -2,22 +2,22 @@
 //!
 //! A pipeline holds the [`PluginMetrics`] of its attachments. When a topic file is applied again, the old and the new
 //! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
+//! A policy can have thousands of attachments, so the series exist only during a scrape.
 
 use super::balance::{self, BalanceCounter, Labels, RecordBalance};
 use super::snapshot::{family, gauge};
 use super::{Durations, PluginUsage};
 use millrace_metadata::topic_of_file;
-use millrace_model::{IntoOrdered as _, LeaderEpoch, Offset, PartitionId, lock};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, lock};
 use millrace_plugin_types::Fault;
 use millrace_plugin_types::custom_metrics::CustomMetrics;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, LabelSetEncoder};
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -27,57 +27,95 @@ pub type PartitionLag = dyn Fn() -> u64 + Send + Sync;
 /// The offset of a plugin at the follow stage in a partition, with the leader epoch under which it is committed.
 type EpochOffset = (Offset, LeaderEpoch);
 
-/// The names and descriptions of the counters of an attachment.
-const COUNTERS: [(&str, &str); 9] = [
-    ("calls", "Calls of a plugin"),
-    ("records", "Records passed to a plugin"),
-    ("kept", "Records that a plugin returned"),
-    ("changed", "Records that a plugin changed"),
-    ("dropped", "Records that a plugin dropped"),
-    ("refused", "Records that a plugin refused"),
-    ("failed", "Records on which a plugin failed"),
-    ("received_bytes", "Bytes of the records passed to a plugin"),
-    ("returned_bytes", "Bytes of the records that a plugin returned"),
+/// A number that needs no allocation of its own.
+#[derive(Debug, Default)]
+pub struct Count(AtomicU64);
+
+impl Count {
+    /// Adds one.
+    pub fn inc(&self) {
+        self.inc_by(1);
+    }
+
+    /// Adds a number.
+    pub fn inc_by(&self, number: u64) {
+        self.0.fetch_add(number, Ordering::Relaxed);
+    }
+
+    /// Replaces the number. Only a gauge may do that.
+    pub fn set(&self, number: u64) {
+        self.0.store(number, Ordering::Relaxed);
+    }
+
+    /// Returns the number.
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The name, the description and the field of a counter.
+type CounterOf<T> = (&'static str, &'static str, fn(&T) -> &Count);
+
+const PLUGIN_COUNTERS: [CounterOf<PluginMetrics>; 9] = [
+    ("calls", "Calls of a plugin", |plugin| &plugin.calls),
+    ("records", "Records passed to a plugin", |plugin| &plugin.records),
+    ("kept", "Records that a plugin returned", |plugin| &plugin.kept),
+    ("changed", "Records that a plugin changed", |plugin| &plugin.changed),
+    ("dropped", "Records that a plugin dropped", |plugin| &plugin.dropped),
+    ("refused", "Records that a plugin refused", |plugin| &plugin.refused),
+    ("failed", "Records on which a plugin failed", |plugin| &plugin.failed),
+    ("received_bytes", "Bytes of the records passed to a plugin", |plugin| &plugin.received_bytes),
+    ("returned_bytes", "Bytes of the records that a plugin returned", |plugin| &plugin.returned_bytes),
+];
+
+const PIPELINE_COUNTERS: [CounterOf<PipelineMetrics>; 5] = [
+    ("batches", "Batches that a topic's plugins processed", |pipeline| &pipeline.batches),
+    ("refused_batches", "Batches that a topic's plugins refused", |pipeline| &pipeline.refused),
+    ("wait_nanoseconds", "Nanoseconds that batches waited for a plugin thread", |pipeline| &pipeline.waited),
+    ("inline_batches", "Batches that ran on the thread of their connection", |pipeline| &pipeline.inline_batches),
+    ("inline_fallbacks", "Batches that began inline and ran again on a plugin thread", |pipeline| {
+        &pipeline.inline_fallbacks
+    }),
 ];
 
 /// The metrics of one attachment, updated once for each batch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PluginMetrics {
     /// Calls of the guest.
-    pub calls: Counter,
+    pub calls: Count,
     /// Records passed to the plugin.
-    pub records: Counter,
+    pub records: Count,
     /// Records that the plugin returned, changed or not. They count with their balance.
-    kept: Counter,
+    kept: Count,
     /// Records that the plugin changed.
-    pub changed: Counter,
+    pub changed: Count,
     /// Records that the plugin dropped.
-    pub dropped: Counter,
+    pub dropped: Count,
     /// Records that the plugin refused, under any fault policy.
-    pub refused: Counter,
+    pub refused: Count,
     /// Records on which the plugin failed, under any fault policy.
-    pub failed: Counter,
+    pub failed: Count,
     /// Bytes of the records that were passed to the plugin, without compression.
-    pub received_bytes: Counter,
+    pub received_bytes: Count,
     /// Bytes of those that it returned.
-    pub returned_bytes: Counter,
+    pub returned_bytes: Count,
     /// The memory of its idle instances after the last batch, in bytes.
-    pub memory: Gauge,
+    pub memory: Count,
     /// The time that each batch spent in the plugin, over all calls.
     pub seconds: Durations,
     /// The CPU time of those calls, in nanoseconds.
-    pub cpu_ns: Counter,
+    pub cpu_ns: Count,
     /// The metrics that the plugin declares itself.
     pub custom: Arc<CustomMetrics>,
     balance: BalanceCounter,
     /// The transactions whose commit has begun, and is not known to have succeeded. They outlive the tasks that began them.
     in_doubt: Mutex<BTreeMap<PartitionId, (EpochOffset, RecordBalance)>>,
-    /// One counter for each kind of fault, so that each series exists before the first fault.
-    faults: BTreeMap<&'static str, Counter>,
+    /// In the order of [`Fault::KINDS`].
+    faults: [Count; Fault::KINDS.len()],
     /// They are read for each scrape, so the lag also grows while the plugin is paused or has stopped.
     lags: Mutex<Vec<Weak<PartitionLag>>>,
-    label: PluginLabel,
-    families: Arc<PluginFamilies>,
+    label: Arc<PluginLabel>,
+    families: Weak<PluginFamilies>,
 }
 
 impl PluginMetrics {
@@ -104,7 +142,7 @@ impl PluginMetrics {
 
     /// Counts a fault: a trap, an exception, an exceeded limit or an invalid result for a single record, or a failure of the host.
     pub fn fault(&self, kind: &'static str) {
-        if let Some(counter) = self.faults.get(kind) {
+        if let Some((_, counter)) = Fault::KINDS.iter().zip(&self.faults).find(|(known, _)| **known == kind) {
             counter.inc();
         }
     }
@@ -123,7 +161,7 @@ impl PluginMetrics {
 
     /// Returns what the attachment has done so far.
     pub fn usage(&self) -> PluginUsage {
-        let PluginLabel { plugin, topic, stage, attachment } = self.label.clone();
+        let PluginLabel { plugin, topic, stage, attachment } = PluginLabel::clone(&self.label);
         PluginUsage {
             topic,
             internal_topic: None,
@@ -140,92 +178,53 @@ impl PluginMetrics {
             refused: self.refused.get(),
             failed: self.failed.get(),
             bytes: self.received_bytes.get(),
-            memory_bytes: self.memory.get().cast_unsigned(),
+            memory_bytes: self.memory.get(),
             lag: self.lag(),
-        }
-    }
-
-    fn new(families: &Arc<PluginFamilies>, label: PluginLabel) -> Self {
-        let [calls, records, kept, changed, dropped, refused, failed, received_bytes, returned_bytes] =
-            families.counters.each_ref().map(|family| family.get_or_create_owned(&label));
-        Self {
-            calls,
-            records,
-            kept,
-            changed,
-            dropped,
-            refused,
-            failed,
-            received_bytes,
-            returned_bytes,
-            memory: families.memory.get_or_create_owned(&label),
-            seconds: families.seconds.get_or_create_owned(&label),
-            cpu_ns: Counter::default(),
-            faults: Fault::KINDS
-                .iter()
-                .map(|kind| (*kind, families.faults.get_or_create_owned(&label.with_kind(kind))))
-                .into_map(),
-            custom: Arc::default(),
-            balance: BalanceCounter::default(),
-            in_doubt: Mutex::default(),
-            lags: Mutex::default(),
-            families: Arc::clone(families),
-            label,
         }
     }
 }
 
 impl Drop for PluginMetrics {
     fn drop(&mut self) {
-        let mut live = lock(&self.families.live);
-        // Another pipeline of the same attachment may have started since the last one ended.
-        if live.attachments.get(&self.label).is_some_and(|holder| holder.strong_count() > 0) {
-            return;
+        if let Some(families) = self.families.upgrade() {
+            forget(&mut lock(&families.attachments), &self.label);
         }
-        live.attachments.remove(&self.label);
-        self.families.seconds.remove(&self.label);
-        self.families.memory.remove(&self.label);
-        for family in &self.families.counters {
-            family.remove(&self.label);
-        }
-        for kind in self.faults.keys() {
-            self.families.faults.remove(&self.label.with_kind(kind));
-        }
+    }
+}
+
+/// Removes the entry of dropped metrics, unless another pipeline has started since the last one ended.
+fn forget<L: Ord, M>(live: &mut BTreeMap<L, Weak<M>>, label: &L) {
+    if live.get(label).is_some_and(|holder| holder.strong_count() == 0) {
+        live.remove(label);
     }
 }
 
 /// The metrics of one topic's pipeline, updated once for each batch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PipelineMetrics {
     /// Batches that entered the pipeline.
-    pub batches: Counter,
+    pub batches: Count,
     /// Batches that a plugin refused.
-    pub refused: Counter,
+    pub refused: Count,
     /// Nanoseconds that batches waited for a guest thread.
-    pub waited: Counter,
+    pub waited: Count,
     /// Batches that ran on the thread of their connection.
-    pub inline_batches: Counter,
+    pub inline_batches: Count,
     /// Batches that began there, and ran again on a guest thread.
-    pub inline_fallbacks: Counter,
-    label: TopicLabel,
-    families: Arc<PluginFamilies>,
+    pub inline_fallbacks: Count,
+    topic: Arc<str>,
+    families: Weak<PluginFamilies>,
 }
 
 impl Drop for PipelineMetrics {
     fn drop(&mut self) {
-        let mut live = lock(&self.families.live);
-        if live.pipelines.get(&self.label).is_some_and(|holder| holder.strong_count() > 0) {
-            return;
-        }
-        live.pipelines.remove(&self.label);
-        let PluginFamilies { batches, refused_batches, waited, inline_batches, inline_fallbacks, .. } = &*self.families;
-        for family in [batches, refused_batches, waited, inline_batches, inline_fallbacks] {
-            family.remove(&self.label);
+        if let Some(families) = self.families.upgrade() {
+            forget(&mut lock(&families.pipelines), &self.topic);
         }
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct PluginLabel {
     plugin: String,
     /// The topic to which it is attached, which can be an internal one.
@@ -234,9 +233,6 @@ struct PluginLabel {
     /// The position among the topic's attachments of the same plugin, from 1.
     attachment: u32,
 }
-
-type FaultLabel = (PluginLabel, [(&'static str, &'static str); 1]);
-type TopicLabel = [(&'static str, String); 1];
 
 impl PluginLabel {
     fn without_attachment(&self) -> Labels {
@@ -253,43 +249,18 @@ impl PluginLabel {
         }
         labels
     }
-
-    fn with_kind(&self, kind: &'static str) -> FaultLabel {
-        (self.clone(), [("kind", kind)])
-    }
-}
-
-impl EncodeLabelSet for PluginLabel {
-    fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> fmt::Result {
-        EncodeLabelSet::encode(&self.labels(), encoder)
-    }
-}
-
-#[derive(Debug, Default)]
-struct LiveMetrics {
-    attachments: BTreeMap<PluginLabel, Weak<PluginMetrics>>,
-    pipelines: BTreeMap<TopicLabel, Weak<PipelineMetrics>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct PluginFamilies {
-    /// In the order of [`COUNTERS`].
-    counters: [Family<PluginLabel, Counter>; 9],
-    memory: Family<PluginLabel, Gauge>,
-    seconds: Family<PluginLabel, Durations>,
-    faults: Family<FaultLabel, Counter>,
-    batches: Family<TopicLabel, Counter>,
-    refused_batches: Family<TopicLabel, Counter>,
-    waited: Family<TopicLabel, Counter>,
-    inline_batches: Family<TopicLabel, Counter>,
-    inline_fallbacks: Family<TopicLabel, Counter>,
-    live: Mutex<LiveMetrics>,
+    attachments: Mutex<BTreeMap<Arc<PluginLabel>, Weak<PluginMetrics>>>,
+    pipelines: Mutex<BTreeMap<Arc<str>, Weak<PipelineMetrics>>>,
 }
 
 impl PluginFamilies {
     /// Returns the metrics of all attachments. Dropping them can take the lock, so they are collected first.
     pub(super) fn attachments(&self) -> Vec<Arc<PluginMetrics>> {
-        lock(&self.live).attachments.values().filter_map(Weak::upgrade).collect()
+        lock(&self.attachments).values().filter_map(Weak::upgrade).collect()
     }
 
     /// Returns the metrics that the plugins declare themselves, with the labels of their attachments.
@@ -305,75 +276,81 @@ impl PluginFamilies {
         attachment: usize,
     ) -> Arc<PluginMetrics> {
         let attachment = u32::try_from(attachment).unwrap_or(u32::MAX);
-        let label = PluginLabel { plugin: plugin.to_owned(), topic: topic.to_owned(), stage, attachment };
-        let mut live = lock(&self.live);
-        if let Some(known) = live.attachments.get(&label).and_then(Weak::upgrade) {
-            return known;
-        }
-        let metrics = Arc::new(PluginMetrics::new(self, label.clone()));
-        live.attachments.insert(label, Arc::downgrade(&metrics));
-        metrics
+        let label = Arc::new(PluginLabel { plugin: plugin.to_owned(), topic: topic.to_owned(), stage, attachment });
+        shared(&self.attachments, label, |metrics, label| {
+            metrics.label = label;
+            metrics.families = Arc::downgrade(self);
+        })
     }
 
     pub(super) fn pipeline(self: &Arc<Self>, topic: &str) -> Arc<PipelineMetrics> {
-        let label = [("topic", topic.to_owned())];
-        let mut live = lock(&self.live);
-        if let Some(known) = live.pipelines.get(&label).and_then(Weak::upgrade) {
-            return known;
-        }
-        let metrics = Arc::new(PipelineMetrics {
-            batches: self.batches.get_or_create_owned(&label),
-            refused: self.refused_batches.get_or_create_owned(&label),
-            waited: self.waited.get_or_create_owned(&label),
-            inline_batches: self.inline_batches.get_or_create_owned(&label),
-            inline_fallbacks: self.inline_fallbacks.get_or_create_owned(&label),
-            label: label.clone(),
-            families: Arc::clone(self),
-        });
-        live.pipelines.insert(label, Arc::downgrade(&metrics));
-        metrics
+        shared(&self.pipelines, topic.into(), |metrics, topic| {
+            metrics.topic = topic;
+            metrics.families = Arc::downgrade(self);
+        })
     }
 
     pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
         registry.register_collector(Box::new(Arc::clone(self)));
-        for ((name, help), family) in COUNTERS.into_iter().zip(&self.counters) {
-            registry.register(format!("millrace_plugin_{name}"), help, family.clone());
-        }
-        let help = "Memory of a plugin after its last batch";
-        registry.register("millrace_plugin_memory_bytes", help, self.memory.clone());
-        registry.register("millrace_plugin_seconds", "Time that batches spent in a plugin", self.seconds.clone());
-        let help = "Faults of a plugin on single records, and failures of its host";
-        registry.register("millrace_plugin_faults", help, self.faults.clone());
-        for (name, help, family) in [
-            ("batches", "Batches that a topic's plugins processed", &self.batches),
-            ("refused_batches", "Batches that a topic's plugins refused", &self.refused_batches),
-            ("wait_nanoseconds", "Nanoseconds that batches waited for a plugin thread", &self.waited),
-            ("inline_batches", "Batches that ran on the thread of their connection", &self.inline_batches),
-            ("inline_fallbacks", "Batches that began inline and ran again on a plugin thread", &self.inline_fallbacks),
-        ] {
-            registry.register(format!("millrace_pipeline_{name}"), help, family.clone());
-        }
     }
 }
 
-/// Writes the metrics of attachments that are read for each scrape.
+/// Returns the metrics that have a label, or new ones.
+fn shared<L: Ord + Clone, M: Default>(
+    live: &Mutex<BTreeMap<L, Weak<M>>>,
+    label: L,
+    name: impl FnOnce(&mut M, L),
+) -> Arc<M> {
+    let mut live = lock(live);
+    live.get(&label).and_then(Weak::upgrade).unwrap_or_else(|| {
+        let mut metrics = M::default();
+        name(&mut metrics, label.clone());
+        let metrics = Arc::new(metrics);
+        live.insert(label, Arc::downgrade(&metrics));
+        metrics
+    })
+}
+
 impl Collector for PluginFamilies {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let attachments = self.attachments();
-        let (mut balances, mut times) = (Vec::new(), BTreeMap::<Labels, Duration>::new());
+        let labelled = || attachments.iter().map(|metrics| (metrics.label.labels(), metrics));
+        for (name, help, count) in PLUGIN_COUNTERS {
+            let series = labelled().map(|(labels, metrics)| (labels, ConstCounter::new(count(metrics).get())));
+            family(&mut encoder, &format!("millrace_plugin_{name}"), help, series)?;
+        }
+        let memory = labelled().map(|(labels, metrics)| (labels, gauge(metrics.memory.get())));
+        family(&mut encoder, "millrace_plugin_memory_bytes", "Memory of a plugin after its last batch", memory)?;
+        let seconds = labelled().map(|(labels, metrics)| (labels, metrics.seconds.clone()));
+        family(&mut encoder, "millrace_plugin_seconds", "Time that batches spent in a plugin", seconds)?;
+        // Each series exists before the first fault.
+        let faults = labelled().flat_map(|(labels, metrics)| {
+            let of_kinds = Fault::KINDS.into_iter().zip(&metrics.faults);
+            of_kinds.map(move |(kind, count)| ((labels.clone(), [("kind", kind)]), ConstCounter::new(count.get())))
+        });
+        let help = "Faults of a plugin on single records, and failures of its host";
+        family(&mut encoder, "millrace_plugin_faults", help, faults)?;
+
+        let balances = Vec::from_iter(labelled().map(|(labels, metrics)| (labels, metrics.balance.get())));
+        balance::encode(&mut encoder, "plugin", &balances)?;
+        let mut times = BTreeMap::<Labels, Duration>::new();
         for metrics in &attachments {
             *times.entry(metrics.label.without_attachment()).or_default() += metrics.seconds.sum();
-            balances.push((metrics.label.labels(), metrics.balance.get()));
         }
-        balance::encode(&mut encoder, "plugin", &balances)?;
         let help = "Nanoseconds that batches spent in a plugin, for all of its attachments to a topic at a stage";
         let nanoseconds = |time: Duration| ConstCounter::new(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
         let times = times.into_iter().map(|(labels, time)| (labels, nanoseconds(time)));
         family(&mut encoder, "millrace_plugin_nanoseconds", help, times)?;
         let help =
             "Offsets that a plugin at the follow stage has yet to process in the partitions that this node leads";
-        let lags = attachments.iter().filter_map(|metrics| Some((metrics.label.clone(), gauge(metrics.lag()?))));
-        family(&mut encoder, "millrace_plugin_lag", help, lags)
+        let lags = attachments.iter().filter_map(|metrics| Some((metrics.label.labels(), gauge(metrics.lag()?))));
+        family(&mut encoder, "millrace_plugin_lag", help, lags)?;
+
+        let pipelines = Vec::from_iter(lock(&self.pipelines).values().filter_map(Weak::upgrade));
+        PIPELINE_COUNTERS.into_iter().try_for_each(|(name, help, count)| {
+            let series = pipelines.iter().map(|it| ([("topic", &*it.topic)], ConstCounter::new(count(it).get())));
+            family(&mut encoder, &format!("millrace_pipeline_{name}"), help, series)
+        })
     }
 }
 

@@ -218,7 +218,7 @@ impl<'a> AttachmentRun<'a> {
             }
         }
         if self.faults.pass == 0 {
-            self.state.metrics.memory.set(self.attached.idle_memory().cast_signed());
+            self.state.metrics.memory.set(self.attached.idle_memory());
         }
         (self.tally(), self.end())
     }
