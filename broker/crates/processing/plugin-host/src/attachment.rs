@@ -226,9 +226,14 @@ impl Attachment {
         self.shared_log.metrics.get_or_init(|| Arc::clone(metrics));
     }
 
+    /// Makes the plugin add to what earlier starts have reported. This has no effect after its first report.
+    pub fn keep_field_reports_in(&self, reports: &Arc<FieldReports>) {
+        self.shared_log.field_reports.get_or_init(|| Arc::clone(reports));
+    }
+
     /// Returns which of the fields that it hides the plugin has found in records.
     pub fn field_reports(&self) -> &FieldReports {
-        &self.shared_log.field_reports
+        self.shared_log.field_reports.get_or_init(Arc::default)
     }
 
     /// Returns the texts and stacks of the exceptions since the last use of this function, by the position of their record in its call.

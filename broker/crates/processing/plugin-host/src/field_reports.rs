@@ -3,7 +3,6 @@
 //! An instance says so in log lines of the level `trace` (`plugins/json-scan/src/hiding.rs`). Instances come and go, so the host keeps the result.
 
 use millrace_model::lock;
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,7 +12,8 @@ const MOST: usize = 1000;
 /// What the instances of an attachment have reported. A field that one of them has found stays found.
 #[derive(Debug, Default)]
 pub struct FieldReports {
-    is_found: Mutex<BTreeMap<String, bool>>,
+    /// It is sorted. Each topic of a policy has one, and a map would take several times the memory.
+    is_found: Mutex<Vec<(String, bool)>>,
     has_changed: AtomicBool,
 }
 
@@ -26,10 +26,15 @@ impl FieldReports {
             _ => return false,
         };
         let mut all = lock(&self.is_found);
-        if all.len() < MOST || all.contains_key(field) {
-            *all.entry(field.to_owned()).or_default() |= is_found;
-            self.has_changed.store(true, Ordering::Relaxed);
+        match all.binary_search_by(|(known, _)| known.as_str().cmp(field)) {
+            Ok(at) => all.get_mut(at).into_iter().for_each(|(_, was_found)| *was_found |= is_found),
+            Err(_) if all.len() >= MOST => return true,
+            Err(at) => {
+                all.reserve_exact(1);
+                all.insert(at, (field.to_owned(), is_found));
+            }
         }
+        self.has_changed.store(true, Ordering::Relaxed);
         true
     }
 
@@ -38,7 +43,7 @@ impl FieldReports {
         if self.has_changed.load(Ordering::Relaxed) {
             let all = lock(&self.is_found);
             self.has_changed.store(false, Ordering::Relaxed);
-            absent(&Vec::from_iter(all.iter().filter(|(_, is_found)| !**is_found).map(|(field, _)| field.as_str())));
+            absent(&Vec::from_iter(all.iter().filter(|(_, is_found)| !is_found).map(|(field, _)| field.as_str())));
         }
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct SharedLog {
     /// The current second, and the lines in it.
     lines: Mutex<(i64, u32)>,
     is_muted: AtomicBool,
-    pub(crate) field_reports: FieldReports,
+    pub(crate) field_reports: OnceLock<Arc<FieldReports>>,
     /// Gets the updates of the plugin's own metrics. Without it, they are discarded.
     pub(crate) metrics: OnceLock<Arc<CustomMetrics>>,
     pub(crate) exceptions: Exceptions,
@@ -34,6 +34,11 @@ pub(crate) struct SharedLog {
 }
 
 impl SharedLog {
+    /// Returns true if a line of the level `trace` is about a field to hide, and notes that.
+    pub(crate) fn note_field(&self, line: &str) -> bool {
+        line.starts_with("field to hide ") && self.field_reports.get_or_init(Arc::default).note(line)
+    }
+
     /// Returns true if a line of the level `trace` describes the plugin, and notes that.
     pub(crate) fn note_description(&self, line: &str) -> bool {
         if line == "other fields are ignored" {

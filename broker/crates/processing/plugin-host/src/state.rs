@@ -274,7 +274,7 @@ impl State {
         }
         cut(&mut line, LINE);
         let line = line.replace(char::is_control, " ");
-        if level == Level::Trace && self.shared_log.field_reports.note(&line) {
+        if level == Level::Trace && self.shared_log.note_field(&line) {
             return;
         }
         if level == Level::Trace && self.call.as_mut().is_some_and(|call| call.withheld.note(&line)) {

@@ -4,8 +4,8 @@ use crate::{Plugins, PluginsInner};
 use futures::future::BoxFuture;
 use millrace_access::hooks::{CallFailure, HookHost, HookInstances, SecretWatch};
 use millrace_connector_config::ConnectorPolicy;
-use millrace_metadata::{Attachment, Hook, HookKind};
-use millrace_model::lock;
+use millrace_metadata::{Attachment, Hook, HookKind, Image};
+use millrace_model::{Message, lock, message};
 use millrace_plugin_host::Lane;
 use millrace_plugin_host::connector::{ConnectorOptions, HookInstance};
 use millrace_plugin_types::ConnectorLimits;
@@ -15,7 +15,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Maximum number of instances of a hook on a node, and thus of its open questions.
-const MAX_INSTANCES: usize = 8;
+const MAX_INSTANCES: usize = 32;
+/// Maximum number of those that wait for further questions.
+const MAX_IDLE: usize = 8;
 
 /// Runs hooks with the plugins of a node. It does not keep them, because they lead back to the authorizer.
 #[derive(Debug)]
@@ -70,7 +72,10 @@ impl InstancePool {
             Some((question, credential)) => instance.ask(question, credential).await.map_err(failure)?,
             None => String::new(),
         };
-        lock(&self.idle).push((instance, secrets));
+        let mut idle = lock(&self.idle);
+        if idle.len() < MAX_IDLE {
+            idle.push((instance, secrets));
+        }
         Ok(answer)
     }
 }
@@ -152,6 +157,23 @@ pub fn resolve_hook(hook: &Hook, policy: &ConnectorPolicy) -> Result<(ConnectorO
 pub(crate) fn references_of(attachment: &Attachment) -> Vec<String> {
     let config = if attachment.host_grants.is_some() { attachment.config.as_str() } else { "" };
     millrace_secrets::hook_references_of(config, &attachment.grants)
+}
+
+/// Returns the topics, policies, connectors and hooks that refer to the secrets of a hook.
+pub fn users_of_secrets(image: &Image, hook: &str) -> Vec<Message> {
+    let has = |references: Vec<String>| references.iter().any(|reference| reference.split(':').next() == Some(hook));
+    let uses = |attachment: &Attachment| has(references_of(attachment));
+    let topics = image.topics().filter(|topic| topic.plugins().any(uses));
+    let policies = image.policies().filter(|policy| policy.attachments.iter().any(uses));
+    let connectors = image.connectors().filter(|connector| {
+        has(millrace_secrets::hook_references(connector.spec.settings.values().map(String::as_str)))
+    });
+    let hooks = image.hooks().filter(|other| has(millrace_secrets::hook_references_of(&other.config, &other.grants)));
+    let mut users = Vec::from_iter(topics.map(|topic| message!("a plugin of the topic {}", topic.name)));
+    users.extend(policies.map(|policy| message!("the policy {}", policy.name)));
+    users.extend(connectors.map(|connector| message!("the connector {}", connector.name)));
+    users.extend(hooks.map(|other| message!("the hook {}", other.name)));
+    users
 }
 
 impl PluginsInner {

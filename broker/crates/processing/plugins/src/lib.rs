@@ -65,7 +65,7 @@ pub use connector_descriptions::{ConnectorDescription, describe_connector};
 pub use descriptions::{traits_of, window_lifetime};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use grouping::{Division, group_of};
-pub use hooks::{HookPlugins, resolve_hook};
+pub use hooks::{HookPlugins, resolve_hook, users_of_secrets};
 pub use node_access::{NodeAccess, TopicAccess};
 pub use pipeline::{Diagnosis, Processed};
 pub use sandbox::{SANDBOX_MEMORY, TracedRecords};
@@ -101,7 +101,7 @@ use millrace_schema::Catalogs;
 use millrace_shares::{Pool, Tenant};
 use millrace_storage::io::Disk;
 use refusals::RecentRefusals;
-use stage::deferred::{DeferredStage, is_deferred};
+use stage::deferred::{DeferredStage, DeferredStages, is_deferred};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
@@ -158,6 +158,7 @@ struct PluginsInner {
     options: Options,
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
+    deferred: DeferredStages,
     refusals: RecentRefusals,
     descriptions: descriptions::RecentDescriptions,
     tables: table::TableSource,
@@ -190,6 +191,7 @@ impl Plugins {
             metrics,
             options,
             stages: Mutex::default(),
+            deferred: DeferredStages::default(),
             refusals: RecentRefusals::default(),
             descriptions: Default::default(),
             tables: table::TableSource::default(),
@@ -340,7 +342,7 @@ impl Plugins {
 
     /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
     pub fn lone_stage(&self, name: &str, attachment: &Attachment, earlier: &[Attachment]) -> Arc<TopicStage> {
-        TopicStage::new(Arc::clone(&self.0), name, attachment.stage, vec![attachment.clone()], earlier).prepared()
+        TopicStage::new(Arc::clone(&self.0), name, attachment.stage, [attachment.clone()].into(), earlier).prepared()
     }
 
     /// Starts an instance of a connector.
@@ -368,14 +370,17 @@ impl Plugins {
         &self.0.runtime
     }
 
-    /// Removes unused components, and ends the idle instances of policies, from time to time. Runs forever.
+    /// Removes unused components, repeats failed starts and ends the idle pipelines of policies, from time to time. Runs forever.
     pub fn remove_unused(self, images: watch::Receiver<Arc<Image>>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
                 tokio::time::sleep(CHECK_UNUSED).await;
                 let components = Arc::clone(&self.0.components);
                 let image = Arc::clone(&images.borrow());
-                self.0.end_idle_instances(&image);
+                let stages = Vec::from_iter(lock(&self.0.stages).values().filter_map(Weak::upgrade));
+                stages.iter().for_each(|stage| stage.repeat_failed_start());
+                self.0.end_idle_pipelines(&stages);
+                drop(stages);
                 let remove = move |_: &_| {
                     let used = used_components(&image);
                     components.remove_unused(|hash| used.contains(&hash));
@@ -623,11 +628,17 @@ impl Plugins {
     /// Returns the pipeline of a topic, if it has one with these attachments.
     fn present_stage(&self, topic: TopicId, attachments: &[Attachment]) -> Option<Arc<TopicStage>> {
         let stage = lock(&self.0.stages).get(&topic).and_then(Weak::upgrade);
-        stage.filter(|stage| stage.attachments == attachments)
+        stage.filter(|stage| *stage.attachments == *attachments)
     }
 
     /// Returns the pipeline of a topic with these attachments. A new one is not started yet.
-    fn shared_stage(&self, topic: TopicId, name: &str, stage: Stage, attachments: Vec<Attachment>) -> Arc<TopicStage> {
+    fn shared_stage(
+        &self,
+        topic: TopicId,
+        name: &str,
+        stage: Stage,
+        attachments: Arc<[Attachment]>,
+    ) -> Arc<TopicStage> {
         if let Some(present) = self.present_stage(topic, &attachments) {
             return present;
         }
@@ -652,18 +663,15 @@ impl StageProvider for Plugins {
         } else {
             (Stage::Produce, produce_stage(&topic.policies, &topic.attachments), schemas.is_validated())
         };
-        if let Some(present) = self.present_stage(topic.id, &attachments)
-            && (has_work_for_host || !attachments.is_empty())
-        {
-            return Some(present);
+        let is_needed = has_work_for_host || !attachments.is_empty();
+        let present = self.present_stage(topic.id, &attachments).filter(|_| is_needed);
+        if present.is_none() {
+            lock(&self.0.stages).remove(&topic.id);
         }
-        lock(&self.0.stages).remove(&topic.id);
         if is_deferred(topic) {
-            return Some(Arc::new(DeferredStage::new(self.clone(), topic)));
+            return Some(Arc::new(DeferredStage::new(self.clone(), topic, attachments, present)));
         }
-        if attachments.is_empty() && !has_work_for_host {
-            return None;
-        }
-        Some(self.shared_stage(topic.id, &topic.name, stage, attachments).prepared())
+        let create = || self.shared_stage(topic.id, &topic.name, stage, attachments.into()).prepared();
+        is_needed.then(|| present.unwrap_or_else(create) as _)
     }
 }

@@ -15,7 +15,8 @@ use std::sync::Arc;
 pub(super) struct Owners {
     node: Option<NodeAccess>,
     topic: String,
-    attachments: Vec<Attachment>,
+    /// All attachments of the pipeline.
+    attachments: Arc<[Attachment]>,
     decision: KeptDecision,
     problem: Slot,
 }
@@ -24,12 +25,14 @@ fn uses_other_topics(attachment: &Attachment) -> bool {
     attachment.follow.is_some() || attachment.lookup_table().is_some() || attachment.dead_letters().is_some()
 }
 
+fn can_be_stopped(attachment: &&Attachment) -> bool {
+    attachment.owner.is_some() || uses_other_topics(attachment)
+}
+
 impl Owners {
     /// Returns `None` if nothing can stop these attachments.
-    pub fn new(options: &Options, topic: &str, all: &[Attachment]) -> Option<Arc<Self>> {
-        let attachments: Vec<_> =
-            all.iter().filter(|it| it.owner.is_some() || uses_other_topics(it)).cloned().collect();
-        let first = attachments.first()?;
+    pub fn new(options: &Options, topic: &str, attachments: &Arc<[Attachment]>) -> Option<Arc<Self>> {
+        let first = attachments.iter().find(can_be_stopped)?;
         let subject = match &first.follow {
             Some(follow) if follow.query.is_none() => first.step_name(topic).subject(),
             _ => ProblemSubject::topic(topic),
@@ -37,7 +40,7 @@ impl Owners {
         let owners = Arc::new(Self {
             node: options.node.clone(),
             topic: topic.to_owned(),
-            attachments,
+            attachments: Arc::clone(attachments),
             decision: KeptDecision::default(),
             problem: options.problems.slot(Code::RightMissing, subject),
         });
@@ -80,7 +83,7 @@ impl Owners {
         let Some(node) = &self.node else { return };
         let image = node.cluster.image();
         let Some(authorizer) = node.authorizer.get().filter(|it| it.audits_reads(&image)) else { return };
-        for attachment in &self.attachments {
+        for attachment in self.attachments.iter().filter(can_be_stopped) {
             let owner = attachment.owner.as_ref().map_or(Caller::Node(node.cluster.node_id()), Caller::from);
             authorizer.audit_plugin(&image, &owner, &self.topic, attachment);
         }

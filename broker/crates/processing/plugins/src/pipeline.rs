@@ -32,7 +32,8 @@ use millrace_partition::{RecordOffsets, RecordRejection, StageContext, StageOutc
 use millrace_plugin_host::description::Property;
 use millrace_plugin_host::inline::{self, Attempt, InlinePolicy, RunMode};
 use millrace_plugin_host::{
-    Applied, Attachment as Attached, CallerIdentity, CancelToken, RecordOrigins, Records, Route, Stores, WithheldRows,
+    Applied, Attachment as Attached, CallerIdentity, CancelToken, FieldReports, RecordOrigins, Records, Route, Stores,
+    WithheldRows,
 };
 use millrace_plugin_types::{Effect, PluginTotals};
 use routed::Routing;
@@ -99,6 +100,7 @@ pub(super) struct AttachmentState {
     pub(super) breaker: Option<Breaker>,
     pub(super) call_size: CallSize,
     pub(super) metrics: Arc<PluginMetrics>,
+    field_reports: Arc<FieldReports>,
     /// Limits the log lines about refused records.
     refused: LogLimiter,
 }
@@ -154,6 +156,7 @@ impl AttachmentState {
                 is_for_author: false,
                 call_size: CallSize::new(attachment.grants != Grants::default()),
                 metrics: figures,
+                field_reports: Arc::default(),
                 plugin: mark.map_or(plugin, |mark| mark.step.clone()),
                 is_of_query: mark.is_some(),
                 refused: LogLimiter::default(),
@@ -449,6 +452,7 @@ impl Pipeline {
             }
             let attached = plugins.attach(Arc::clone(topic), attachment).await?;
             attached.keep_metrics_in(&state.metrics.custom);
+            attached.keep_field_reports_in(&state.field_reports);
             started.push((attached, state));
         }
         Ok(Self::of_started(plugins, stage, attachments, started))

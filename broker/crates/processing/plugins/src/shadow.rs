@@ -99,8 +99,9 @@ impl Plugins {
     ) -> BoxFuture<'a, Result<ShadowReport, PluginError>> {
         Box::pin(async move {
             // The first batch finds a deferred stage that the shadow has created.
-            let deferred = is_deferred(topic)
-                .then(|| self.shared_stage(topic.id, &topic.name, Stage::Produce, produce_stage(&topic.policies, &[])));
+            let deferred = is_deferred(topic).then(|| {
+                self.shared_stage(topic.id, &topic.name, Stage::Produce, produce_stage(&topic.policies, &[]).into())
+            });
             let stage = deferred.clone().or_else(|| lock(&self.0.stages).get(&topic.id).and_then(Weak::upgrade));
             let Some(stage) = stage.filter(|_| topic.view_of.is_none()) else { return Ok(ShadowReport::default()) };
             let busy = || PluginError::failed(message!("{AT_ONCE} shadows run already; try again later"));

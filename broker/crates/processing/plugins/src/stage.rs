@@ -32,7 +32,6 @@ use millrace_shares::Tenant;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, Weak};
 
 /// The time after which a failed start of a pipeline may be repeated, in nanoseconds.
@@ -48,7 +47,7 @@ pub struct TopicStage {
     pub(super) plugins: Arc<PluginsInner>,
     topic: Arc<str>,
     stage: Stage,
-    pub(super) attachments: Vec<Attachment>,
+    pub(super) attachments: Arc<[Attachment]>,
     states: Vec<Arc<AttachmentState>>,
     /// The shadows that get copies of its batches.
     pub(super) taps: Taps,
@@ -72,8 +71,8 @@ pub struct TopicStage {
     started: Mutex<Option<(u64, PipelineStart)>>,
     /// The secrets of that start which come from hooks.
     secrets: Mutex<SecretWatch>,
-    /// The number of its batches when the node last looked for idle stages.
-    batches_at_last_look: AtomicU64,
+    /// Only a topic whose plugins are all those of policies uses it.
+    activity: Mutex<deferred::Activity>,
     weak: Weak<Self>,
 }
 
@@ -104,7 +103,7 @@ impl TopicStage {
         plugins: Arc<PluginsInner>,
         topic: &str,
         stage: Stage,
-        attachments: Vec<Attachment>,
+        attachments: Arc<[Attachment]>,
         earlier: &[Attachment],
     ) -> Arc<Self> {
         let _entered = crate::owners::tenant(&plugins.options, &attachments).enter();
@@ -128,7 +127,7 @@ impl TopicStage {
             unavailable: LogLimiter::default(),
             started: Mutex::default(),
             secrets: Mutex::default(),
-            batches_at_last_look: AtomicU64::default(),
+            activity: Mutex::default(),
             weak: weak.clone(),
         })
     }
@@ -139,6 +138,15 @@ impl TopicStage {
             drop(tokio::spawn(self.started()));
         }
         self
+    }
+
+    /// Starts the plugins again if that has failed. A node that leads no partition gets no batch that would end the problem.
+    pub(super) fn repeat_failed_start(&self) {
+        let has_failed =
+            lock(&self.started).as_ref().is_some_and(|(_, started)| matches!(started.peek(), Some(Err(_))));
+        if has_failed {
+            drop(tokio::spawn(self.started()));
+        }
     }
 
     /// Returns the pipeline, which is started once. A start that failed is repeated after [`RESTART_DELAY_NS`],
@@ -157,7 +165,7 @@ impl TopicStage {
             self.plugins.watch_secrets(&Vec::from_iter(self.attachments.iter().flat_map(crate::hooks::references_of)));
         let plugins = Arc::clone(&self.plugins);
         let topic = Arc::clone(&self.topic);
-        let attachments = self.attachments.clone();
+        let attachments = Arc::clone(&self.attachments);
         let states = self.states.clone();
         let stage = self.stage;
         // The future can outlive the stage.

@@ -98,7 +98,10 @@ fn private_paths(options: &NodeOptions) -> impl Iterator<Item = PathBuf> {
 pub(super) async fn warm(plugins: &Plugins, image: &Image) {
     const LIMIT: Duration = Duration::from_secs(10);
     let topics = image.topics().filter(|topic| !topic.attachments.is_empty());
-    if tokio::time::timeout(LIMIT, join_all(topics.map(|topic| plugins.ready(topic.id)))).await.is_err() {
+    let of_policies = image.policies().flat_map(|policy| &policy.attachments);
+    let compiled = join_all(of_policies.map(|attachment| plugins.components().plugin(attachment.plugin.hash)));
+    let started = join_all(topics.map(|topic| plugins.ready(topic.id)));
+    if tokio::time::timeout(LIMIT, futures::future::join(compiled, started)).await.is_err() {
         tracing::warn!(
             waited = ?LIMIT,
             "some plugins are still being fetched, compiled or started; the clients of their topics wait until they run",

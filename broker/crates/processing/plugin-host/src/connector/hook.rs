@@ -43,6 +43,14 @@ pub struct HookInstance {
     cpu_ns: Arc<AtomicU64>,
 }
 
+/// Gives a missing grant the name that it has in a hook file.
+fn with_key_of_hook_file(failure: Failure) -> Failure {
+    Failure {
+        reason: failure.reason.replace("grants.network does not", "`network` in the hook file does not"),
+        ..failure
+    }
+}
+
 impl HookInstance {
     pub(crate) async fn start(
         host: &Host,
@@ -64,7 +72,7 @@ impl HookInstance {
                 Ok(configured.map_err(Failure::fatal))
             })
         });
-        configure.await?;
+        configure.await.map_err(with_key_of_hook_file)?;
         let cpu_ns = Arc::default();
         instance.count_cpu_in(&cpu_ns);
         Ok(Self { instance, kind, cpu_ns })
@@ -87,7 +95,7 @@ impl HookInstance {
                     Ok(answer.map_err(Failure::retriable))
                 })
             });
-            let answer = call.await?;
+            let answer = call.await.map_err(with_key_of_hook_file)?;
             self.instance.begins_inline = self.cpu_ns.swap(0, Ordering::Relaxed) < QUICK_NS;
             if answer.len() > MAX_ANSWER {
                 return Err(Failure::retriable(format!("its answer has more than {MAX_ANSWER} bytes")));

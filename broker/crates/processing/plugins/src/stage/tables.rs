@@ -16,7 +16,7 @@ impl TopicStage {
     /// change of a table, or `None` if the batch must not run.
     pub(super) fn refresh_tables(&self, partition: PartitionId) -> Option<BoxFuture<'static, Option<u64>>> {
         let mut all = Vec::new();
-        for (state, attachment) in self.states.iter().zip(&self.attachments) {
+        for (state, attachment) in self.states.iter().zip(self.attachments.iter()) {
             let Some(table) = &state.table else { continue };
             let plugins = Arc::clone(&self.plugins);
             let topic = Arc::clone(&self.topic);

@@ -17,7 +17,8 @@ pub(super) struct StageTypes {
 
 #[derive(Debug)]
 struct KnownTyping {
-    typing: Arc<Typing>,
+    /// `None` while the pipeline of a policy is not running.
+    typing: Option<Arc<Typing>>,
     /// The index of the last image that has had it.
     index: u64,
     /// The index of the first one, unless no topic says anything about schemas.
@@ -30,27 +31,35 @@ impl StageTypes {
     pub fn new(problems: &Problems, topic: &str, stage: Stage, attachments: &[Attachment]) -> Self {
         let typing = Typing::in_image(&Image::default(), topic, stage, attachments);
         let problems = Arc::new(TypingProblems::new(problems, topic, attachments, typing.uses_tags()));
-        Self { known: KnownTyping { typing, index: 0, since: 0, schemas: (0, 0) }.into(), problems }
+        Self { known: KnownTyping { typing: Some(typing), index: 0, since: 0, schemas: (0, 0) }.into(), problems }
+    }
+
+    /// Frees the typing until the next batch.
+    pub fn forget(&self) {
+        lock(&self.known).typing = None;
     }
 }
 
 impl TopicStage {
     /// Returns the typing in force, and the index of the metadata since which this node has had it.
     pub(crate) fn typing(&self) -> (Arc<Typing>, u64) {
-        let image = self.plugins.image();
         let mut known = lock(&self.types.known);
+        let image = self.plugins.image();
+        let in_image = |image: &Image| Typing::in_image(image, &self.topic, self.stage, &self.attachments);
+        let mut in_force = known.typing.take().unwrap_or_else(|| in_image(&image.clone().unwrap_or_default()));
         if let Some(image) = image.filter(|image| image.index() > known.index) {
-            let typing = Typing::in_image(&image, &self.topic, self.stage, &self.attachments);
+            let typing = in_image(&image);
             known.index = image.index();
-            self.problems.iter().filter(|_| typing != known.typing).for_each(|it| it.forget_dropped());
+            self.problems.iter().filter(|_| typing != in_force).for_each(|it| it.forget_dropped());
             let schemas =
                 if typing.uses_tags() { (image.schemas().schema_count(), image.schemas().bytes()) } else { (0, 0) };
-            if std::mem::replace(&mut known.schemas, schemas) != schemas || typing != known.typing {
+            if std::mem::replace(&mut known.schemas, schemas) != schemas || typing != in_force {
                 self.types.problems.clear();
-                (known.typing, known.since) = (typing, image.index());
+                (in_force, known.since) = (typing, image.index());
             }
         }
-        (Arc::clone(&known.typing), known.since)
+        known.typing = Some(Arc::clone(&in_force));
+        (in_force, known.since)
     }
 
     /// Returns a number that grows with the time, if the results depend on the tags in an outside registry.
