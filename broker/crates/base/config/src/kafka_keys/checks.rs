@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 
 const PER_ADDRESS: &str = "max.connections.per.ip";
 
+/// What replaces Kafka's config providers.
+const FOR_PROVIDERS: &str = "; plugins and connectors get secrets from ${file:…}, ${env:…} or a secrets hook";
+
 impl BrokerKeys {
     /// Checks names, types, ranges and the rules between the keys, and rejects unsupported keys.
     ///
@@ -32,12 +35,17 @@ impl BrokerKeys {
     /// # Errors
     /// Fails like [`BrokerKeys::new`].
     pub fn check(name: &str, text: &str) -> Result<&'static Key, KeyError> {
+        if name.starts_with("config.providers.") {
+            return Err(conflict_of(name, &format!("is not supported by this broker{FOR_PROVIDERS}")));
+        }
         let key = broker_key(name).ok_or_else(|| KeyError::UnknownBrokerKey { name: name.to_owned() })?;
         let value = parse(key, text)?;
         if key.effect == Effect::Refused {
             let replacement = match key.name {
                 "create.topic.policy.class.name" | "alter.config.policy.class.name" => "; attach an admit hook instead",
                 "principal.builder.class" => "; use ssl.principal.mapping.rules, or attach an authenticate hook",
+                "sasl.oauthbearer.jwt.validator.class" => "; attach an authenticate hook instead",
+                "config.providers" => FOR_PROVIDERS,
                 _ => "",
             };
             return Err(conflict_of(name, &format!("is not supported by this broker{replacement}")));

@@ -91,7 +91,9 @@ impl OAuthSettings {
             text.ok_or_else(|| conflict_of(key, &format!("is missing; set it to {meaning}")))
         };
         let access = ProviderAccess::resolve(keys, jaas)?;
-        let source = KeySource::resolve(required(URL, "the jwks_uri of the identity provider")?, keys, &access)?;
+        let meaning = "the jwks_uri of the identity provider, or leave all tokens to hooks with \
+            listener.name.NAME.oauthbearer.sasl.server.callback.handler.class = hook";
+        let source = KeySource::resolve(required(URL, meaning)?, keys, &access)?;
         let mut name_claims = vec![keys.text("sasl.oauthbearer.sub.claim.name")?.trim().to_owned()];
         name_claims.extend(list(&keys.text("sasl.oauthbearer.fallback.claim.name")?));
         let refresh = match source {

@@ -131,10 +131,15 @@ impl MechanismSettings {
         let handler = keys.get(HANDLER).map(str::trim);
         let has_only_hooks = mechanism == Mechanism::OAuthBearer && handler == Some(HOOK);
         if let Some(class) = handler.filter(|class| !has_only_hooks && !mechanism.handlers().contains(class)) {
+            let step = if mechanism == Mechanism::OAuthBearer {
+                format!("set {HANDLER} to {HOOK}")
+            } else {
+                format!("remove {HANDLER}")
+            };
             return Err(refuse(
                 HANDLER,
                 format!(
-                    "this broker runs no Java classes, such as {class}; remove {HANDLER}, and attach an authenticate hook in its place"
+                    "this broker runs no Java classes, such as {class}; {step}, and attach an authenticate hook in its place"
                 ),
             ));
         }

@@ -177,7 +177,11 @@ fn the_limit_for_decompressed_records_cannot_be_lowered() {
 #[test]
 fn a_broker_key_that_promises_security_is_refused_and_one_without_effect_is_reported() {
     let error = BrokerKeys::new(map(&[("config.providers", "file")])).unwrap_err();
-    assert_eq!(error.to_string(), "config.providers is not supported by this broker");
+    assert!(error.to_string().starts_with("config.providers is not supported by this broker; "), "{error}");
+    for key in ["config.providers", "config.providers.vault.class", "sasl.oauthbearer.jwt.validator.class"] {
+        let error = BrokerKeys::new(map(&[(key, "com.example.Own")])).unwrap_err();
+        assert!(error.to_string().contains(" hook"), "{error}");
+    }
     let keys = BrokerKeys::new(map(&[("num.io.threads", "16"), ("num.partitions", "3")])).unwrap();
     assert_eq!(keys.without_effect().collect::<Vec<_>>(), ["num.io.threads"]);
     assert_eq!(BrokerSettings::resolve(&keys).unwrap().default_partitions, 3);

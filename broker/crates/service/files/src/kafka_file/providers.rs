@@ -36,7 +36,7 @@ impl<'a> Providers<'a> {
                 _ => {
                     return Err(properties.place(&key).problem(
                         "this broker runs no Java classes; use Kafka's FileConfigProvider, DirectoryConfigProvider or \
-                         EnvVarConfigProvider",
+                         EnvVarConfigProvider, and a secrets hook for the secrets of plugins and connectors",
                     ));
                 }
             };
