@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::relay::{Relay, SILENCE};
 use crate::sasl_client::{FAILED, SaslClient, text};
 use crate::site::{Site, basic, files, node_file, numbers_in, send};
+use crate::tls;
 
 const POLICY_VIOLATION: i16 = 44;
 const REQUEST_TIMED_OUT: i16 = 7;
@@ -93,6 +94,7 @@ fn an_admit_hook_is_asked_on_every_route_and_not_for_super_users() {
     assert_eq!(question["topic"]["defaults"]["retention.ms"], "604800000");
     assert_eq!(describe(&mut alice, "new", true), Some(POLICY_VIOLATION));
     patience::until(|| site.0.log(), |log| log.contains(r#"action="Create" subject="Topic:new" enforced=true"#));
+    assert!(site.0.log().contains("the hook rules refuses it"));
 
     for validate_only in [true, false] {
         let more = CreatePartitionsTopic::default().with_name(name("orders")).with_count(2).with_assignments(None);
@@ -157,7 +159,7 @@ fn an_admit_hook_counts_the_earlier_topics_of_a_request_and_its_failure_is_retri
 
     relay.answer(|_| "true".to_owned());
     assert_eq!(create(&mut alice, &[("next", 1)])[0].0, REQUEST_TIMED_OUT);
-    assert_eq!(site.ask("alice", "POST /v1/topics", &json!({"name": "next"})).0, 504);
+    assert_eq!(site.ask("alice", "POST /v1/topics", &json!({"name": "next"})).0, 503);
     assert_eq!(site.ask("alice", "POST /v1/apply", &files(&["[topic]\nname = 'next'"])).0, 503);
     site.await_problem("hook-failed", "its answer must be null or");
     relay.answer(|_| "null".to_owned());
@@ -165,6 +167,103 @@ fn an_admit_hook_counts_the_earlier_topics_of_a_request_and_its_failure_is_retri
 }
 
 /// Knows Ada by a password, by a token, and under any spelling of her name.
+#[test]
+fn the_simultaneous_requests_of_a_user_do_not_exceed_a_limit_together() {
+    let site = site();
+    site.grant("alice", &["all topic *"]);
+    let relay =
+        Relay::start(|question| refuse_if(question["totals"]["sales."]["topics"].as_u64() > Some(3), "too many"));
+    relay.attach(&site.0, "admit", "rules", "");
+    let clients = Vec::from_iter((0..12).map(|_| client(&site, "alice")));
+    let together = std::sync::Barrier::new(clients.len());
+    std::thread::scope(|scope| {
+        for (number, mut alice) in clients.into_iter().enumerate() {
+            let together = &together;
+            scope.spawn(move || {
+                let topic = format!("sales.{number}");
+                together.wait();
+                if number % 2 == 0 {
+                    patience::until(|| create(&mut alice, &[(&topic, 1)])[0].0, |code| *code != REQUEST_TIMED_OUT);
+                } else {
+                    let is_decided = |code: &Option<i16>| matches!(code, Some(0 | POLICY_VIOLATION));
+                    patience::until(|| describe(&mut alice, &topic, true), is_decided);
+                }
+            });
+        }
+    });
+    assert_eq!(site.get("admin", "/v1/topics").to_string().matches(r#""name":"sales."#).count(), 3);
+}
+
+#[test]
+fn a_mirror_asks_before_it_gives_a_copy_configs_or_partitions() {
+    let (here, there) = (site(), Site(Node::with("listen = '127.0.0.1:<kafka>'")));
+    there.apply("admin", &["[topic]\nname = 'in'\nconfig = { 'retention.ms' = -1 }"]);
+    there.post("in", 1);
+    let address = there.0.address("kafka");
+    here.grant("alice", &["all connector *", &format!("write grant network:{address}"), "all topic *"]);
+    let relay = Relay::start(|question| refuse_if(question["topic"]["config"]["retention.ms"] == "-1", "too long"));
+    relay.attach(&here.0, "admit", "rules", "");
+    let config = json!({
+        "connector.class": "mirror", "source.cluster.bootstrap.servers": address, "grants.network": address,
+        "replication.policy.class": "IdentityReplicationPolicy", "topics": "in", "refresh.topics.interval.seconds": "1",
+    });
+    here.ok("alice", "POST /connectors", &json!({"name": "in", "config": config}));
+    here.await_problem("task-failed", "too long");
+    relay.answer(|question| refuse_if(question["topic"]["partitions"] != 1, "too many"));
+    here.await_numbers("in", &[1]);
+    there.ok("admin", "POST /v1/topics/in/partitions", &json!({"total": 2}));
+    here.await_problem("task-failed", "too many");
+}
+
+#[test]
+fn no_partition_of_a_refused_reassignment_gets_its_replicas() {
+    use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
+    use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let cluster = millrace_tests::cluster::Cluster::start();
+    let relay = Relay::start(|question| refuse_if(question["topic"]["replicas"] != 1, "too many"));
+    relay.attach_at(cluster.http(1), "admit", "rules", "");
+    let mut anonymous = SaslClient::connect(cluster.port(1));
+    assert_eq!(create(&mut anonymous, &[("orders", 2)])[0].0, 0);
+    let to_all = |index| {
+        ReassignablePartition::default()
+            .with_partition_index(index)
+            .with_replicas(Some([1, 2, 3].map(Into::into).into()))
+    };
+    let topic = ReassignableTopic::default().with_name(name("orders")).with_partitions([0, 1].map(to_all).into());
+    let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
+    let results = anonymous.ask(&request).responses.remove(0).partitions;
+    assert_eq!([results[0].error_code, results[1].error_code], [POLICY_VIOLATION; 2]);
+}
+
+#[test]
+fn a_refused_deletion_is_asked_about_once() {
+    let site = site();
+    site.create(&["kept", "deleted"]);
+    site.grant("alice", &["all topic *"]);
+    let relay = Relay::start(|question| refuse_if(question["topic"]["name"] == "kept", "it stays"));
+    relay.attach(&site.0, "admit", "rules", "");
+    let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("kept"), name("deleted")]);
+    let results = client(&site, "alice").try_ask(5, &delete.with_timeout_ms(30_000)).unwrap().responses;
+    assert_eq!([results[0].error_code, results[1].error_code], [POLICY_VIOLATION, 0]);
+    assert_eq!(relay.take_questions().len(), 2);
+}
+
+#[test]
+fn a_wrong_or_missing_grant_is_named_by_the_key_of_the_hook_file() {
+    let site = site();
+    site.grant("alice", &["all topic *"]);
+    let relay = Relay::start(|_| "null".to_owned());
+    relay.attach(&site.0, "admit", "rules", "");
+    let address = site.get("admin", "/v1/hooks")[0]["network"][0].clone();
+    let file =
+        |more| format!("[hook]\nname = 'rules'\nuse = 'relay-admit'\nconfig = {{ address = {address} }}\n{more}");
+    let refusal = site.ask("admin", "POST /v1/apply", &files(&[&file("network = ['no address']")])).1;
+    assert_eq!((&refusal["problems"][0]["line"], &refusal["problems"][0]["key"]), (&json!(5), &json!("hook.network")));
+    site.apply("admin", &[&file("")]);
+    assert_eq!(create(&mut client(&site, "alice"), &[("new", 1)])[0].0, REQUEST_TIMED_OUT);
+    site.await_problem("hook-failed", "`network` in the hook file does not have");
+}
+
 fn directory(question: &Value) -> String {
     let user = question["user"].as_str().map(str::to_lowercase);
     match (user.as_deref(), &question["password"], &question["token"]) {
@@ -247,6 +346,50 @@ fn a_login_by_a_hook_ends_with_a_revocation_and_with_an_outage_and_then_works_ag
 }
 
 /// Gives each user the topics that begin with its name.
+#[test]
+fn a_login_that_waits_does_not_hold_up_the_others_of_its_address() {
+    let site = site();
+    let (asked, is_asked) = std::sync::mpsc::channel();
+    let relay = Relay::start(move |question| match question["user"] == "slow" {
+        true => asked.send(()).map(|()| SILENCE.to_owned()).unwrap_or_default(),
+        false => directory(question),
+    });
+    relay.attach(&site.0, "authenticate", "directory", "limits = { wait = '60s' }");
+    let port = site.0.port("sasl");
+    std::thread::spawn(move || {
+        let mut client = SaslClient::connect(port);
+        client.handshake("PLAIN");
+        let request =
+            kafka_protocol::messages::SaslAuthenticateRequest::default().with_auth_bytes("\0slow\0any".into());
+        client.try_ask(2, &request)
+    });
+    is_asked.recv().unwrap();
+    for user in ["ada", "adb", "adc", "add"] {
+        assert!(log_in(&site, user, "of-the-directory").is_ok(), "{user}");
+    }
+    assert!(!site.get("admin", "/v1/problems").to_string().contains("hook-failed"), "the first login still waits");
+}
+
+#[test]
+fn a_new_hook_ends_the_connection_of_a_certificate_that_it_refuses() {
+    let certificates = crate::certificates::Certificates::new();
+    let keys = certificates.node_keys();
+    let node = Node::with(&format!(
+        "[config]\nlisteners = 'SSL://127.0.0.1:<ssl>'\n'ssl.client.auth' = 'required'\n\
+         'listener.security.protocol.map' = 'SSL:SSL,HTTP:PLAINTEXT'\n{keys}"
+    ));
+    let client = tls::client(&certificates, &certificates.client("ada"));
+    let relay = Relay::start(|question| refuse_if(question["kind"] == "certificate", "revoked"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let stream = runtime.block_on(tls::connect(&client, &node.address("ssl"))).unwrap();
+    let mut ada = runtime.block_on(millrace_peer::Peer::over(stream, "test")).unwrap();
+    let mut is_served = || runtime.block_on(ada.ask(&MetadataRequest::default())).is_ok();
+    assert!(is_served());
+    relay.attach(&node, "authenticate", "revocations", "cache = '1s'");
+    patience::until(is_served, |is_served| !is_served);
+    assert!(relay.take_questions().iter().any(|question| question["user"] == "CN=ada"));
+}
+
 fn by_prefix(question: &Value) -> String {
     let resource = question["resource"]["name"].as_str().unwrap();
     let is_own =
@@ -286,6 +429,9 @@ fn a_denial_of_an_acl_or_of_a_hook_wins_and_the_check_of_a_right_names_the_one_t
         );
     }
     assert_eq!(relay.take_questions().len(), 5, "each decision is asked for once");
+    let log = patience::until(|| site.0.log(), |log| log.contains("Topic:other"));
+    let named = Vec::from_iter(log.lines().filter(|line| line.contains("the hook teams refuses it")));
+    assert!(matches!(named[..], [line] if line.contains("Topic:shared.secret")), "{log}");
 
     // Producers are idempotent by default, which needs WRITE on some topic.
     let init = InitProducerIdRequest::default().with_transactional_id(None);
@@ -324,7 +470,7 @@ fn a_revocation_by_a_hook_reaches_a_connection_a_plugin_and_a_sink_which_also_ou
 
     relay.answer(|_| "quote".to_owned());
     patience::until(|| describe(&mut client(&site, "alice"), "alice.orders", false), Option::is_none);
-    site.await_problem("right-missing", "User:alice lacks");
+    site.await_problem("right-missing", "User:alice lacks a decision of the hook teams about");
     site.post("alice.orders", 3);
     relay.answer(by_prefix);
     await_copies(&[1, 2, 3]);
@@ -376,13 +522,13 @@ fn a_failure_on_one_question_is_logged_and_does_not_refuse_the_next_one() {
 }
 
 #[test]
-fn an_expression_of_a_consumer_is_not_resolved_while_a_hook_gives_no_answer() {
+fn an_expression_of_a_consumer_waits_for_the_answers_of_a_hook_and_follows_them() {
     let site = site();
     site.create(&["alice.orders", "other"]);
     site.grant("alice", &["read group readers"]);
     let relay =
         Relay::start(|question| if question["resource"]["type"] == "topic" { "quote" } else { "null" }.to_owned());
-    relay.attach(&site.0, "authorize", "teams", "");
+    relay.attach(&site.0, "authorize", "teams", "cache = '1s'");
     let find = FindCoordinatorRequest::default().with_key(text("readers"));
     patience::until(|| client(&site, "admin").try_ask(3, &find).unwrap().error_code, |code| *code == 0);
     let join = ConsumerGroupHeartbeatRequest::default()
@@ -396,6 +542,12 @@ fn an_expression_of_a_consumer_is_not_resolved_while_a_hook_gives_no_answer() {
     patience::until(assigned, Option::is_none);
     relay.answer(by_prefix);
     patience::until(assigned, |topics| *topics == Some(1));
+
+    // The metadata stays as it is.
+    relay.answer(|question| {
+        if question["resource"]["name"] == "other" { json!("allow").to_string() } else { by_prefix(question) }
+    });
+    patience::until(assigned, |topics| *topics == Some(2));
 }
 
 fn secrets(value: &'static str) -> impl Fn(&Value) -> String {
@@ -429,9 +581,14 @@ fn a_plugin_gets_its_secret_from_a_hook_and_then_its_new_value() {
     relay.answer(|_| "quote".to_owned());
     site.await_problem("hook-failed", "cannot start");
     assert!(stored().contains("first-value"));
+    assert_eq!(site.ask("admin", "POST /v1/apply", &files(&[&file("vault:team/a:new")])).0, 503);
     relay.answer(secrets("second-value"));
     patience::until(stored, |records| records.contains("second-value"));
     assert!(!site.get("admin", "/v1/metadata").to_string().contains("-value\""));
+
+    let (status, refusal) = site.ask("admin", "DELETE /v1/hooks/vault", &Value::Null);
+    assert!(status == 409 && refusal.to_string().contains("a plugin of the topic orders would fail"), "{refusal}");
+    site.ok("admin", "DELETE /v1/hooks/vault?allow_removal=true", &Value::Null);
 }
 
 #[test]

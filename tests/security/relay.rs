@@ -8,7 +8,7 @@ use millrace_tests::guests;
 use millrace_tests::node::Node;
 use serde_json::{Value, json};
 
-use crate::site::{basic, files, send, send_bytes};
+use crate::site::{basic, files, send_to_port};
 
 /// The answer with which the server says nothing until the hook gives up.
 pub const SILENCE: &str = "silence";
@@ -50,17 +50,21 @@ impl Relay {
 
     /// Pushes the hook of this kind, and attaches it with further lines in its file.
     pub fn attach(&self, node: &Node, kind: &str, name: &str, more: &str) {
+        self.attach_at(node.port("http"), kind, name, more);
+    }
+
+    pub fn attach_at(&self, port: u16, kind: &str, name: &str, more: &str) {
         let admin = basic("admin", "admin-password");
         let plugin = format!("relay-{kind}");
         let (status, _, body) =
-            send_bytes(node, &format!("PUT /v1/plugins/{plugin}/1.0.0"), &admin, &guests::guest(&plugin));
+            send_to_port(port, &format!("PUT /v1/plugins/{plugin}/1.0.0"), &admin, &guests::guest(&plugin));
         assert!(status < 300, "{}", String::from_utf8_lossy(&body));
         let address = json!(self.address);
         let file = format!(
             "[hook]\nname = '{name}'\nuse = '{plugin}'\nnetwork = [{address}]\nconfig = {{ address = {address} }}\n{more}"
         );
-        let (status, _, body) = send(node, "POST /v1/apply", &admin, &files(&[&file]).to_string());
-        assert_eq!(status, 200, "{body}");
+        let (status, _, body) = send_to_port(port, "POST /v1/apply", &admin, files(&[&file]).to_string().as_bytes());
+        assert_eq!(status, 200, "{}", String::from_utf8_lossy(&body));
     }
 }
 

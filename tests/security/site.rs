@@ -45,7 +45,12 @@ pub fn send(node: &Node, route: &str, head: &str, body: &str) -> (u16, String, S
 
 /// Like [`send`], for components.
 pub fn send_bytes(node: &Node, route: &str, head: &str, body: &[u8]) -> (u16, String, Vec<u8>) {
-    let mut stream = TcpStream::connect(node.address("http")).unwrap();
+    send_to_port(node.port("http"), route, head, body)
+}
+
+/// Like [`send_bytes`], for a node of a cluster.
+pub fn send_to_port(port: u16, route: &str, head: &str, body: &[u8]) -> (u16, String, Vec<u8>) {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let length = body.len();
     let head = format!("{route} HTTP/1.0\r\n{head}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n");
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();

@@ -42,9 +42,10 @@ pub(crate) struct LocalHook<'a> {
     config: String,
 }
 
-/// Returns the hook file, if the directory has the sources of a hook.
-fn hook_file(dir: &Path) -> Option<PathBuf> {
-    Some(below(dir, "hook.toml")).filter(|file| file.exists())
+/// Returns the hook file, if the path is that file or its directory.
+fn hook_file(path: &Path) -> Option<PathBuf> {
+    let file = if path.ends_with("hook.toml") { path.to_owned() } else { below(path, "hook.toml") };
+    Some(file).filter(|file| file.exists())
 }
 
 /// Fails if the directory has a hook. `what` is a command that works only with records.
@@ -67,6 +68,8 @@ impl HookProject {
         let (Some(file), Some(component)) = (file, component) else {
             return Err(CliError::of_path(&path, "the file must have [hook] with a path"));
         };
+        let dir = if dir.is_dir() { dir } else { dir.parent().unwrap_or(dir) };
+        let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         Ok(Some(Self { sources: Sources { dir: dir.to_owned(), component }, path, file }))
     }
 
@@ -105,7 +108,7 @@ impl LocalHook<'_> {
     /// Reads `test/input.jsonl`. The samples have only the line of each question.
     pub fn questions(&self) -> Result<(Vec<Question>, Samples), CliError> {
         let path = self.project.sources.path("test/input.jsonl");
-        let advice = format!("write a question of `interface {}` in wit/hooks.wit in each line", self.kind.name());
+        let advice = format!("write a question of `interface {}` in hooks.wit in each line", self.kind.name());
         let lines = read_lines(&path, parser(self.kind)).map_err(|error| error.next(advice))?;
         let (records, questions) =
             lines.into_iter().map(|(line, question)| (JsonRecord { line, ..JsonRecord::default() }, question)).unzip();

@@ -15,7 +15,14 @@ pub enum HookCommand {
     /// List the hooks, in the order in which those of one kind are asked.
     List(Connection),
     /// Delete a hook.
-    Delete(DeleteOptions),
+    Delete {
+        /// The hook, and how to reach the broker.
+        #[command(flatten)]
+        options: DeleteOptions,
+        /// Delete a secrets hook even if plugins or connectors refer to it
+        #[arg(long)]
+        allow_removal: bool,
+    },
 }
 
 /// `millrace hook delete` and `millrace policy delete`
@@ -33,14 +40,20 @@ pub struct DeleteOptions {
 
 impl DeleteOptions {
     /// Deletes the entry of a list such as `hooks`. A person at a terminal must first accept the consequence.
-    pub(crate) fn delete(&self, list: &str, consequence: &str, output: &mut Output) -> Result<(), CliError> {
+    pub(crate) fn delete(
+        &self,
+        list: &str,
+        query: &str,
+        consequence: &str,
+        output: &mut Output,
+    ) -> Result<(), CliError> {
         let name = &self.name;
         let client = Client::new(&self.connection)?;
         if self.confirmation.asks(output) {
             output.warn(&format!("without {name}, {consequence}"));
             self.confirmation.ask(output)?;
         }
-        client.order("DELETE", &format!("/v1/{list}/{}", path_segment(name)), None)?;
+        client.order("DELETE", &format!("/v1/{list}/{}{query}", path_segment(name)), None)?;
         output.result(self.connection.json, &serde_json::json!({"deleted": name}), format!("deleted {name}"))
     }
 }
@@ -49,8 +62,9 @@ impl DeleteOptions {
 pub fn run(command: &HookCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         HookCommand::List(connection) => list(connection, output),
-        HookCommand::Delete(options) => {
-            options.delete("hooks", "what it refuses may be allowed, and what it provides is missing", output)
+        HookCommand::Delete { options, allow_removal } => {
+            let query = if *allow_removal { "?allow_removal=true" } else { "" };
+            options.delete("hooks", query, "what it refuses may be allowed, and what it provides is missing", output)
         }
     }
 }

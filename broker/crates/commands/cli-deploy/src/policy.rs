@@ -49,7 +49,7 @@ pub fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), CliError>
         PolicyCommand::List(connection) => list(connection, output),
         PolicyCommand::Rollback(options) => roll_back(options, output),
         PolicyCommand::Delete(options) => {
-            options.delete("policies", "its topics store what it has hidden or refused so far", output)
+            options.delete("policies", "", "its topics store what it has hidden or refused so far", output)
         }
     }
 }

@@ -100,7 +100,7 @@ pub struct EventDetails {
     /// False if a refusal was only logged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enforced: Option<bool>,
-    /// Why a login has failed.
+    /// Why a login has failed, or which hook has refused an operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Why the record only counts events, and does not describe them.
@@ -151,10 +151,11 @@ impl From<Event<'_>> for EventDetails {
                 reason: text(reason),
                 ..Self::default()
             },
-            Event::Refusal { identity, operation, resource, enforced } => Self {
+            Event::Refusal { identity, operation, resource, enforced, hook } => Self {
                 action: Some(format!("{operation:?}")),
                 subject: Some(format!("{:?}:{}", resource.kind, bounded(resource.name, TEXT))),
                 enforced: Some(enforced),
+                reason: hook.map(|hook| format!("the hook {hook} refuses it")),
                 ..of(EventKind::Refusal, identity)
             },
             Event::Read { caller, action, topic, source, statement } => Self {

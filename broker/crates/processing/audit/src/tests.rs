@@ -16,7 +16,7 @@ fn user(name: &str) -> Identity {
 
 fn refuse(audit: &AuditLog, name: &str, topic: &str) {
     let (identity, resource) = (&user(name), Resource::topic(topic));
-    audit.record(Event::Refusal { identity, operation: Operation::Read, resource, enforced: true });
+    audit.record(Event::Refusal { identity, operation: Operation::Read, resource, enforced: true, hook: None });
 }
 
 /// Takes the records that wait for the topic.

@@ -184,8 +184,8 @@ pub(crate) struct Feed {
     pub queued_fetch_bytes: i32,
     /// A sink that tolerates no errors must also stop at the faults of a view.
     view_read: ViewRead,
-    /// The index of the metadata for which the partitions were last compared.
-    index: u64,
+    /// The index of the metadata and the period of the hooks for which the partitions were last compared.
+    compared: (u64, u64),
     /// The same for the leaders of the open fetches.
     leaders_index: u64,
     /// The index of the last metadata in which no log had a new cut.
@@ -281,7 +281,7 @@ impl Feed {
             queued_fetch_bytes: i32::MAX,
             view_read: if settings.tolerates { ViewRead::Deletions } else { ViewRead::DeletionsAndFaults },
             ids: BTreeMap::new(),
-            index: 0,
+            compared: (0, 0),
             leaders_index: 0,
             uncut_index: None,
             partitions: BTreeMap::new(),
@@ -335,7 +335,7 @@ impl Feed {
         let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
         let saved = self.io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await?;
         let mut saved = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).into_map();
-        (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
+        (self.compared.0, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
         for (at, (topic, inbox_of)) in share {
             let log = image.source_partition(at);
             let mut cut_epoch = log.map_or(LeaderEpoch::NONE, Partition::cut_epoch);
@@ -486,10 +486,9 @@ impl Feed {
     /// Returns true if the task now has other partitions.
     pub fn is_outdated(&mut self) -> bool {
         let image = self.io.cluster.image();
-        let has_new_metadata = std::mem::replace(&mut self.index, image.index()) != image.index();
-        // A hook can show the owner further topics at any time.
-        let has_hook = self.owner.caller.node().is_none() && image.has_hook(millrace_metadata::HookKind::Authorize);
-        (has_new_metadata || has_hook) && !share_of(&image, self).keys().eq(self.partitions.keys())
+        // A hook can show the owner further topics without a change of the metadata.
+        let now = (image.index(), self.io.authorizer.period(&image));
+        std::mem::replace(&mut self.compared, now) != now && !share_of(&image, self).keys().eq(self.partitions.keys())
     }
 
     /// Returns true if no partition has further records.

@@ -35,7 +35,7 @@ pub enum Event<'a> {
         /// The cause, which may say more than the client is told.
         reason: &'a str,
     },
-    /// The ACLs do not permit an operation.
+    /// The ACLs or a hook do not permit an operation.
     Refusal {
         /// The client.
         identity: &'a Identity,
@@ -45,6 +45,8 @@ pub enum Event<'a> {
         resource: Resource<'a>,
         /// False if refusals are only logged, so that the operation went on.
         enforced: bool,
+        /// The hook that has refused it.
+        hook: Option<&'a str>,
     },
     /// A client, or a plugin or a query of its owner, has got records of a topic whose reads are audited.
     Read {

@@ -79,9 +79,15 @@ impl Authorizer {
     /// Decides about an operation that the caller has asked for. A refusal is audited.
     pub fn allows(&self, image: &Image, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(identity) = self.subject(caller) else { return true };
+        let began = tokio::time::Instant::now();
         self.permits(image, identity, operation, resource) || {
             let enforced = self.is_enforced();
-            self.audit.record(Event::Refusal { identity, operation, resource, enforced });
+            // Nobody has refused it if a hook gives no answer.
+            if self.is_undecided(|| caller.clone(), began).is_some() {
+                return !enforced;
+            }
+            let hook = self.denying_hook(image, identity, operation, resource);
+            self.audit.record(Event::Refusal { identity, operation, resource, enforced, hook: hook.as_deref() });
             !enforced
         }
     }

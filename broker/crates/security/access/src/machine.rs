@@ -32,8 +32,13 @@ impl Authorizer {
     /// Fails if [`Self::needs_login_for`] is true, and audits that.
     pub(crate) fn require_login_for(&self, caller: &Caller, right: &Right) -> Result<(), Denied> {
         let Some(identity) = caller.client().filter(|_| self.needs_login_for(caller, right)) else { return Ok(()) };
-        let refusal =
-            Event::Refusal { identity, operation: right.operation, resource: right.resource(), enforced: true };
+        let refusal = Event::Refusal {
+            identity,
+            operation: right.operation,
+            resource: right.resource(),
+            enforced: true,
+            hook: None,
+        };
         self.audit().record(refusal);
         let next_step = if right.purpose == Some(crate::rights::HOOKS) { NEXT_STEP_FOR_HOOKS } else { NEXT_STEP };
         Err(Denied { next_step, ..Denied::new(caller, right) })

@@ -18,7 +18,15 @@ pub struct Denied {
     pub next_step: &'static str,
 }
 
+/// The next step after a hook has given no answer.
+const AWAIT_HOOK: &str = "try again later, and see `millrace status` for the cause";
+
 impl Denied {
+    /// Returns true if the right is only missing because a hook has given no answer.
+    pub fn is_undecided(&self) -> bool {
+        self.next_step == AWAIT_HOOK
+    }
+
     /// Returns the refusal of a right.
     pub fn new(caller: &Caller, right: impl Into<Message>) -> Self {
         let principal = caller.client().map_or(ANONYMOUS, |identity| &identity.principal);
@@ -45,9 +53,13 @@ impl Authorizer {
     /// # Errors
     /// Fails with the first right that is missing.
     pub fn require(&self, image: &Image, caller: &Caller, rights: &[Right]) -> Result<(), Denied> {
+        let began = tokio::time::Instant::now();
         let missing = rights.iter().find(|right| !self.allows(image, caller, right.operation, right.resource()));
         if let Some(right) = missing {
-            return Err(Denied::new(caller, right));
+            let denied = Denied::new(caller, right);
+            let Some(failure) = self.is_undecided(|| caller.clone(), began) else { return Err(denied) };
+            let right = message!("a decision of the hook {} about {}", failure.hook, denied.right);
+            return Err(Denied { right, next_step: AWAIT_HOOK, ..denied });
         }
         rights.iter().try_for_each(|right| self.require_login_for(caller, right))
     }
@@ -129,7 +141,8 @@ impl KeptDecision {
         let holds_all = || needs.iter().all(|(caller, rights)| authorizer.would_allow_all(image, caller, rights));
         let is_valid = |kept: &Arc<Kept>| {
             let has_same_answers = || kept.period.max(period) == 0 || kept.decision.is_ok() == holds_all();
-            kept.security == *image.security() && kept.needs == needs && has_same_answers()
+            let is_decided = !kept.decision.as_ref().is_err_and(Denied::is_undecided);
+            is_decided && kept.security == *image.security() && kept.needs == needs && has_same_answers()
         };
         let decision = match earlier.filter(is_valid) {
             Some(kept) => kept.decision.clone(),

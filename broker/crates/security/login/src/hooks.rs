@@ -183,9 +183,10 @@ impl Connections {
         Box::pin(async move {
             let basis = self.basis();
             let by_rules = Identity::user(user, host, Proof::Certificate);
-            if !basis.image.has_hook(HookKind::Authenticate) || authorizer.is_super_user(&by_rules.principal) {
+            if authorizer.is_super_user(&by_rules.principal) {
                 return Ok((by_rules, basis));
             }
+            // Without a hook the question is kept, too, because one can be attached while the connection lasts.
             let certificate = &BASE64_STANDARD.encode(der);
             let attempt = LoginAttempt::new(Credential::Certificate { user, subject, certificate }, listener, host);
             let login = HookLogin::ask(authorizer, &basis.image, &*self.clock, attempt).await.and_then(|login| {

@@ -82,7 +82,7 @@ pub use plan::{
 pub use plugins::{
     LogsAnswer, LogsQuery, PluginHelp, PluginInfo, PluginLog, ProfileAnswer, ProfileQuery, RefusalsAnswer, UsageAnswer,
 };
-pub use policies::{HookInfo, PolicyInfo, PolicyReach, TopicPolicy};
+pub use policies::{DeleteHookQuery, HookInfo, PolicyInfo, PolicyReach, TopicPolicy};
 pub use query_rows::dead_letter_rows;
 pub use readers::{Backlog, Hold, ReaderKind, TopicReader};
 pub use reading::{

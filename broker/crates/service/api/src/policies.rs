@@ -72,6 +72,14 @@ pub struct HookInfo {
     pub cache_ms: u64,
 }
 
+/// The query of `DELETE /v1/hooks/NAME`.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct DeleteHookQuery {
+    /// Whether a secrets hook is deleted even if plugins or connectors refer to it. They then fail at their next start.
+    pub allow_removal: bool,
+}
+
 impl From<&Hook> for HookInfo {
     fn from(hook: &Hook) -> Self {
         Self {

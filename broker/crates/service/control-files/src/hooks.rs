@@ -127,7 +127,7 @@ impl FileService {
         }
         if let Err(failure) = required(&self.plugins)?.check_hook(hook).await {
             let reason = message!("the hook {name} does not start: {}", Message::from(failure.0.clone()));
-            return Err(Problems::from(file.plugin.place_of_refusal(Some(&failure.0)).problem(reason)).into());
+            return Err(Problems::from(file.place_of_failure(&failure.0).problem(reason)).into());
         }
         // A hook always has the clock and random numbers, so only its other grants can be needless.
         if hook.grants != Default::default()
@@ -145,11 +145,21 @@ impl FileService {
     }
 
     /// Deletes a hook. Returns when all running nodes know that.
-    pub async fn delete_hook(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
+    pub async fn delete_hook(&self, caller: &Caller, name: &str, allow_removal: bool) -> Result<(), ControlError> {
         self.guard.require(caller, &rights::of_hook(None))?;
-        if self.metadata.image().hook(name).is_none() {
+        let image = self.metadata.image();
+        if image.hook(name).is_none() {
             let reason = message!("there is no hook {name:.250}; `millrace hook list` shows them");
             return Err(refusal(ErrorKind::NotFound, reason));
+        }
+        let users = millrace_plugins::users_of_secrets(&image, name);
+        if let Some(first) = users.first().filter(|_| !allow_removal) {
+            let others = if users.len() > 1 { message!(" and {} more", users.len() - 1) } else { Message::default() };
+            let reason = message!(
+                "without the secrets of the hook {name}, {first}{others} would fail at the next start; remove the \
+                 references ${{{name}:…}} first, apply a corrected hook file, or add --allow-removal"
+            );
+            return Err(refusal(ErrorKind::Conflict, reason));
         }
         self.metadata.propose(Command::RemoveHook { name: name.to_owned() }).await?;
         let change = self.guard.changed(caller, "delete-hook", name);

@@ -3,7 +3,9 @@
 use crate::FileService;
 use futures::FutureExt;
 use millrace_access::Operation::{Alter, AlterConfigs, DescribeConfigs};
-use millrace_api::{ApplyRequest, ConnectorRollback, Export, HookInfo, PlanAnswer, PolicyInfo, TopicCopies};
+use millrace_api::{
+    ApplyRequest, ConnectorRollback, DeleteHookQuery, Export, HookInfo, PlanAnswer, PolicyInfo, TopicCopies,
+};
 use millrace_http::Rule::{Cluster, Connector, Each, Topic};
 use millrace_http::{
     Answer, Call, Content, IntoResponse, Route, StatusCode, applied, json, planned, to_service, within_limit,
@@ -53,7 +55,8 @@ impl FileService {
             .returns(Content::json::<PlanAnswer>()),
             Route::get("/v1/hooks", to_service(Cluster(DescribeConfigs), self, hooks), "Lists the hooks")
                 .returns(Content::json::<Vec<HookInfo>>()),
-            Route::delete("/v1/hooks/{name}", to_service(Cluster(Alter), self, delete_hook), "Deletes a hook"),
+            Route::delete("/v1/hooks/{name}", to_service(Cluster(Alter), self, delete_hook), "Deletes a hook")
+                .query::<DeleteHookQuery>(),
         ]
     }
 }
@@ -107,6 +110,7 @@ async fn hooks(service: Arc<FileService>, call: Call) -> Answer {
 }
 
 async fn delete_hook(service: Arc<FileService>, call: Call) -> Answer {
-    within_limit(service.delete_hook(&call.caller, call.name()).boxed()).await?;
+    let DeleteHookQuery { allow_removal } = call.query()?;
+    within_limit(service.delete_hook(&call.caller, call.name(), allow_removal).boxed()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -1,7 +1,7 @@
 //! The errors of operations, and their kinds and texts for clients.
 
 use millrace_access::Denied;
-use millrace_access::hooks::NotAdmitted;
+use millrace_access::hooks::{HookFailure, NotAdmitted};
 use millrace_api::{ErrorAnswer, ErrorKind, IndexProgress};
 use millrace_client::RelayError;
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
@@ -29,7 +29,7 @@ pub enum ControlError {
     #[error("{0}; {next_step}", next_step = Message::from(.0.next_step))]
     Forbidden(#[from] Denied),
     #[error("{INVALID_FILES}\n{0}")]
-    TopicFiles(#[from] Problems),
+    TopicFiles(#[source] Problems),
     /// An ad hoc query is wrong.
     #[error("{0}")]
     Query(Box<Problem>),
@@ -114,6 +114,17 @@ impl From<ConnectError> for ControlError {
             ConnectError::Forbidden(denied) => Self::Forbidden(denied),
             error => Self::Connect(error),
         }
+    }
+}
+
+impl From<Problems> for ControlError {
+    fn from(problems: Problems) -> Self {
+        // The same files can succeed once the hook answers.
+        let is_of_hook = |problem: &Problem| HookFailure::is_in(&problem.reason);
+        let of_hook = problems.iter().next().filter(|_| problems.iter().all(is_of_hook));
+        let unavailable =
+            of_hook.map(|problem| Self::Other { kind: ErrorKind::Unavailable, reason: problem.message() });
+        unavailable.unwrap_or(Self::TopicFiles(problems))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::{ControlError, Guard, required};
 use futures::future::BoxFuture;
+use millrace_access::hooks::HookFailure;
 use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ConfigInfo, ConfigSource, ErrorKind, ExpectQuery, Revision};
 use millrace_client::{Client, ClientError, ConfigOwner, OffsetSpec, PartitionRef, Retry};
@@ -33,6 +34,7 @@ pub fn failure(subject: &Message, error: &ClientError) -> ControlError {
         InvalidTopicException, NonEmptyGroup, OffsetOutOfRange, PolicyViolation, RequestTimedOut, TopicAlreadyExists,
         TopicDeletionDisabled, UnknownMemberId, UnknownTopicOrPartition,
     };
+    let message = error.response().and_then(|response| response.message.clone()).filter(|it| !it.is_empty());
     let (kind, next) = match error.code() {
         _ if error.lacks_right() => (ErrorKind::Forbidden, "; ask an administrator for the right"),
         Some(UnknownTopicOrPartition | GroupIdNotFound) => (ErrorKind::NotFound, ""),
@@ -50,10 +52,10 @@ pub fn failure(subject: &Message, error: &ClientError) -> ControlError {
             | InvalidRequest
             | InvalidTopicException,
         ) => (ErrorKind::InvalidRequest, ""),
+        Some(RequestTimedOut) if message.as_deref().is_some_and(HookFailure::is_in) => (ErrorKind::Unavailable, ""),
         Some(RequestTimedOut) => (ErrorKind::TimedOut, "; it may still take effect"),
         _ => (ErrorKind::Unavailable, "; look at the problems of the cluster, and try again"),
     };
-    let message = error.response().and_then(|response| response.message.clone()).filter(|it| !it.is_empty());
     // Kafka's port has rendered its message for the caller, for whom the client acts.
     let reason = message.map_or_else(|| Message::of(error), |text| Message::own(text.trim_end_matches('.').to_owned()));
     refusal(kind, message!("{subject:.300}: {reason:.600}{next}", next = Message::from(next)))

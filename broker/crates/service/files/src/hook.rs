@@ -14,7 +14,7 @@ use crate::component::component;
 use crate::document::{Located, Section, has_table};
 use crate::plugin_use::{PluginUse, StatedLimits, grants, plugin_config};
 use crate::source_file::{SourceFile, parse_named};
-use millrace_config::{Problems, units};
+use millrace_config::{FileLocation, Problems, units};
 use millrace_metadata::{Hook, HookLimits, HostGrants};
 use std::time::Duration;
 
@@ -29,6 +29,15 @@ pub struct HookFile {
     pub wait: Duration,
     /// The longest time for which an answer is used.
     pub cache: Duration,
+    grant_places: [(&'static str, FileLocation); 3],
+}
+
+impl HookFile {
+    /// Returns the place of the key that keeps the hook from starting. The reason for a grant begins with its key.
+    pub fn place_of_failure(&self, reason: &str) -> FileLocation {
+        let grant = self.grant_places.iter().find(|(key, _)| reason.split([':', '.']).next() == Some(key));
+        grant.map_or_else(|| self.plugin.place_of_refusal(Some(reason)), |(_, place)| place.clone())
+    }
 }
 
 /// Returns true if the text has the table `[hook]`, even if it is invalid otherwise.
@@ -52,6 +61,7 @@ fn read(root: &Section<'_, '_>) -> Option<HookFile> {
     let config = plugin_config(&section);
     let config_lines = section.lines_in("config");
     let grants = grants(&section);
+    let grant_places = ["network", "dirs", "env"].map(|key| (key, section.place_of(key)));
     let cache = section.quantity("cache", units::duration, ["0s", "1d"]);
     let limits = section.place_of("limits");
     let (memory, time, wait) = section.read_table("limits", |limits| {
@@ -77,5 +87,6 @@ fn read(root: &Section<'_, '_>) -> Option<HookFile> {
         plugin,
         wait: wait.map_or(Duration::from_millis(defaults.wait_ms.into()), |stated| stated.value),
         cache: cache.map_or(Hook::DEFAULT_CACHE, |stated| stated.value),
+        grant_places,
     })
 }

@@ -33,19 +33,23 @@ pub type Writer = Box<dyn FnOnce(mpsc::Sender<Bytes>) -> BoxFuture<'static, ()>>
 pub struct ErrorEvents {
     context: Arc<HttpContext>,
     caller: Caller,
+    began: tokio::time::Instant,
 }
 
 impl ErrorEvents {
     /// Creates it for the caller of a request.
     pub fn of(call: &Call) -> Self {
-        Self { context: Arc::clone(&call.context), caller: call.caller.clone() }
+        Self { context: Arc::clone(&call.context), caller: call.caller.clone(), began: tokio::time::Instant::now() }
     }
 
     /// Appends an error without the topics that the caller may not describe, such as the source of a view.
     pub fn append(&self, out: &mut Vec<u8>, error: &ErrorAnswer) {
         let image = self.context.metadata.image();
-        let shown = self.context.guard.authorizer().hidden_topics(&image, &self.caller, "").render(&error.error);
-        event(out, "error", None, &ErrorAnswer { error: shown.into(), ..error.clone() });
+        let authorizer = self.context.guard.authorizer();
+        let is_undecided = authorizer.is_undecided(|| self.caller.clone(), self.began).is_some();
+        let kind = if is_undecided && error.kind == ErrorKind::Forbidden { ErrorKind::Unavailable } else { error.kind };
+        let shown = authorizer.hidden_topics(&image, &self.caller, "").render(&error.error);
+        event(out, "error", None, &ErrorAnswer { kind, error: shown.into(), ..error.clone() });
     }
 }
 

@@ -111,6 +111,8 @@ pub(super) struct Group {
     pub offsets: OffsetStore,
     /// The index of the metadata for which the assignment of a consumer group was last checked.
     pub seen: u64,
+    /// The period of the clock in which that was done. It is 0 without an `authorize` hook.
+    pub seen_period: i64,
     /// The index of the metadata in which no cut concerned the members.
     pub cuts_checked: u64,
 }
@@ -119,7 +121,7 @@ impl Group {
     /// Creates a classic group without members.
     pub fn new(now: Timestamp) -> Self {
         let kind = Kind::Classic(Box::new(ClassicGroup::new(now)));
-        Self { kind, offsets: OffsetStore::default(), seen: 0, cuts_checked: 0 }
+        Self { kind, offsets: OffsetStore::default(), seen: 0, seen_period: 0, cuts_checked: 0 }
     }
 
     pub fn classic(&self) -> Option<&ClassicGroup> {

@@ -81,7 +81,7 @@ pub struct ResourceOptions {
     /// A connector
     #[arg(long, value_name = "NAME")]
     connector: Vec<String>,
-    /// A secret: env:NAME or file:PATH
+    /// A secret: env:NAME, file:PATH, or HOOK:PATH:KEY
     #[arg(long, value_name = "NAME")]
     secret: Vec<String>,
     /// A grant: network:HOST:PORT, listen:ADDRESS:PORT or dir:PATH/

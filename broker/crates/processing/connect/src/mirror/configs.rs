@@ -6,7 +6,7 @@ use super::task::MirrorTask;
 use super::verify;
 use millrace_client::{Client, Destination, check_with, text};
 use millrace_config::kafka_keys::{Rule, parse, topic_key};
-use millrace_metadata::Settings;
+use millrace_metadata::{Command, Settings};
 use millrace_model::{IntoOrdered as _, TopicId};
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -90,6 +90,8 @@ async fn copy_configs(
             // The retention of another topic could delete the records of the copy.
             verify::check_topic(task, &pair.source, &pair.target).await?;
         }
+        let planned = wanted.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).into_map();
+        task.admit(&Command::SetTopicConfig { topic: pair.target.id, set: planned, replace: false }).await?;
         let set = |(key, value): (&String, &String)| {
             AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)))
         };

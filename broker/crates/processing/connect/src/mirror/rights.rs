@@ -10,6 +10,17 @@ const ON_COPY: &[Operation] = &[Write, Alter, AlterConfigs, Delete];
 const ON_ORIGINAL: &[Operation] = &[Read, DescribeConfigs];
 
 impl MirrorTask {
+    /// Asks the `admit` hooks about a change of a topic in this cluster. The task's requests are those of the node, which is exempt.
+    pub(super) async fn admit(
+        &self,
+        command: &millrace_metadata::Command,
+    ) -> Result<(), millrace_topic_io::TopicError> {
+        if self.settings.is_inbound {
+            self.io.authorizer.admit_for_owner(self.io.cluster.image(), &self.owner.caller, command).await?;
+        }
+        Ok(())
+    }
+
     /// Returns false for a topic that the mirror passes over, because it is one of this cluster that the owner may not describe.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use crate::topics::{is_of_task, new_topic};
 use millrace_client::{Client, ClusterMetadata, Destination, OffsetSpec, TopicMetadata, check_with, topic_name};
 use millrace_cluster::ProposeError;
 use millrace_connector_config::TopicCreation;
-use millrace_metadata::{ApplyError, Command, MOST_CONNECTOR_TOPICS, MirrorSource, check_topic_name};
+use millrace_metadata::{ApplyError, Command, MOST_CONNECTOR_TOPICS, MirrorSource, NewPartitions, check_topic_name};
 use millrace_model::{NodeId, Offset, PartitionId, TopicId, lock};
 use millrace_plugin_host::connector::Failure;
 use millrace_protocol::ErrorCode;
@@ -257,8 +257,7 @@ impl<'a> Planner<'a> {
             let source = MirrorSource { cluster, topic: name, id: topic.id, promoted: false, incarnation: None };
             let mark = Command::SetMirror { topic: new.id, source };
             let both = Command::All(vec![Command::CreateTopics { topics: vec![new] }, mark]);
-            let admitted = task.io.authorizer.admit_for_owner(task.io.cluster.image(), &task.owner.caller, &both).await;
-            admitted.map_err(millrace_topic_io::TopicError::from)?;
+            task.admit(&both).await?;
             return match task.io.cluster.propose(both).await {
                 Ok(_) | Err(ProposeError::Refused(ApplyError::TopicExists { .. })) => Ok(()),
                 Err(error) => Err(error.into()),
@@ -281,6 +280,8 @@ impl<'a> Planner<'a> {
             verify::check_topic(self.task, topic, copy).await?;
         }
         let count = i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX);
+        let planned = NewPartitions { topic: copy.id, total: count, assignment: None, seed: 0 };
+        self.task.admit(&Command::CreatePartitions { topics: vec![planned] }).await?;
         let more = CreatePartitionsTopic::default().with_name(topic_name(&copy.name)).with_count(count);
         let request = CreatePartitionsRequest::default().with_topics(vec![more.with_assignments(None)]);
         let response = self.task.target.ask(Destination::Controller, &request.with_timeout_ms(TIMEOUT_MS)).await?;

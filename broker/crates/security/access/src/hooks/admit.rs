@@ -7,12 +7,13 @@ use crate::{Authorizer, Caller, Event, Identity, Operation, Resource};
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::describe_topic;
 use millrace_metadata::{ApplyError, Change, Command, Delta, HookKind, Image, InternalTopic, Topic};
-use millrace_model::{IntoOrdered as _, own_words};
+use millrace_model::{IntoOrdered as _, lock, own_words};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use thiserror::Error;
+use tokio::sync::OwnedMutexGuard;
 
 /// The reason why a command must not be proposed.
 #[own_words]
@@ -81,7 +82,25 @@ fn totals<'a>(image: &Image, name: &'a str) -> BTreeMap<&'a str, Total> {
     totals
 }
 
+/// The turn of each principal that has one, or waits for it.
+#[derive(Debug, Default)]
+pub(super) struct AdmissionTurns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
+
 impl Authorizer {
+    /// Waits until the caller's other additions of topics and partitions on this node are done, so that the hooks' totals include them.
+    /// The caller reads the metadata afterwards, and keeps the result until its own change is done.
+    pub async fn admission_turn(&self, image: &Image, caller: &Caller) -> Option<OwnedMutexGuard<()>> {
+        let client = self.under_hooks(caller).filter(|_| image.has_hook(HookKind::Admit))?;
+        let turn = {
+            let mut turns = lock(&self.hooks.admission_turns.0);
+            turns.retain(|_, turn| turn.strong_count() > 0);
+            let turn = turns.get(&client.principal).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(client.principal.clone(), Arc::downgrade(&turn));
+            turn
+        };
+        Some(turn.lock_owned().await)
+    }
+
     /// Asks about each topic that a command would create, change or delete. Afterwards `image` has the effect of the command if there are
     /// such hooks, so that the next command of a request counts it.
     ///
@@ -140,7 +159,18 @@ impl Authorizer {
             Change::Added(topic) => ("create", self.facts(after, topic), None),
             Change::Removed(topic) => ("delete", self.facts(before, topic), None),
             Change::Changed { before: old, after: new } => {
-                ("change", self.facts(after, new), Some(self.facts(before, old)))
+                let mut facts = [self.facts(before, old), self.facts(after, new)];
+                // A reassignment changes one partition at a time, which the least number would not show.
+                let mut counts = old
+                    .partitions
+                    .iter()
+                    .zip(&new.partitions)
+                    .map(|(old, new)| [old, new].map(|one| one.target().len()));
+                if let Some(counts) = counts.find(|[old, new]| old != new) {
+                    facts.iter_mut().zip(counts).for_each(|(facts, count)| facts.replicas = count);
+                }
+                let [old, new] = facts;
+                ("change", new, Some(old))
             }
         };
         let [old_plugins, new_plugins] =
@@ -151,7 +181,7 @@ impl Authorizer {
         let name = topic.name;
         let request =
             Request { action, topic, before: earlier, client: Client::of(client, before), totals: totals(after, name) };
-        let question = Question::new(&request, &client.principal, None);
+        let question = Question::new(&request, &client.principal);
         for attached in self.hooks.of(before, HookKind::Admit)? {
             if let Answer::Refuse(reason) = &*attached.ask(&question).await? {
                 let operation = match change {
@@ -160,7 +190,8 @@ impl Authorizer {
                     Change::Changed { .. } => Operation::Alter,
                 };
                 let resource = Resource::topic(name);
-                self.audit().record(Event::Refusal { identity: client, operation, resource, enforced: true });
+                let hook = Some(attached.hook.name.as_str());
+                self.audit().record(Event::Refusal { identity: client, operation, resource, enforced: true, hook });
                 return Err(NotAdmitted::Refused {
                     hook: attached.hook.name.clone(),
                     action,

@@ -2,16 +2,19 @@
 
 use super::answers::Answer;
 use super::{CallFailure, HookFailure, HookInstances, HookNode};
+use futures::future::OptionFuture;
 use millrace_metadata::{Hook, HookKind};
 use millrace_model::{ProblemSubject, lock, message};
 use millrace_problems::{Code, Slot};
 use ring::digest;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// Maximum number of kept answers of a hook. Each takes about 150 bytes.
@@ -20,6 +23,8 @@ const MAX_ANSWERS: usize = 200_000;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The number of failures in a row that pauses an asker, as one late answer does. Fewer may be due to their questions.
 const MAX_FAILURES: u32 = 3;
+/// Maximum number of new logins of one address at the hook, because anybody can make up many credentials.
+const LOGINS_OF_ADDRESS: usize = 4;
 /// The longest time for which a refused login or a missing secret is kept, so that a new account or value works at once.
 const BRIEFLY: Duration = Duration::from_secs(1);
 /// The time for which the problem stays listed after a failure.
@@ -38,15 +43,28 @@ pub(super) struct Question {
     asker: String,
     /// The password or the token in it.
     credential: Option<String>,
+    /// The address from which a login comes.
+    address: Option<IpAddr>,
 }
 
 impl Question {
-    pub(super) fn new(content: &impl Serialize, asker: &str, credential: Option<&str>) -> Arc<Self> {
+    pub(super) fn new(content: &impl Serialize, asker: &str) -> Arc<Self> {
+        Arc::new(Self { asker: asker.to_owned(), ..Self::of(content) })
+    }
+
+    /// Nobody knows yet who the client is, so each credential is an asker of its own.
+    pub(super) fn of_login(content: &impl Serialize, address: IpAddr, credential: Option<&str>) -> Arc<Self> {
+        let question = Self::of(content);
+        let asker = question.fingerprint.escape_ascii().to_string();
+        Arc::new(Self { asker, credential: credential.map(str::to_owned), address: Some(address), ..question })
+    }
+
+    fn of(content: &impl Serialize) -> Self {
         // These types have only texts as keys.
         let json = serde_json::to_string(content).unwrap_or_default();
         let mut fingerprint = Fingerprint::default();
         fingerprint.copy_from_slice(digest::digest(&digest::SHA256, json.as_bytes()).as_ref());
-        Arc::new(Self { json, fingerprint, asker: asker.to_owned(), credential: credential.map(str::to_owned) })
+        Self { json, fingerprint, asker: String::new(), credential: None, address: None }
     }
 }
 
@@ -84,6 +102,7 @@ pub(super) struct AttachedHook {
     last_report: Mutex<Option<Instant>>,
     answers: Mutex<BTreeMap<Fingerprint, KeptAnswer>>,
     turns: Mutex<BTreeMap<String, Arc<Turn>>>,
+    logins: Mutex<BTreeMap<IpAddr, Arc<Semaphore>>>,
     is_preparing: AtomicBool,
 }
 
@@ -97,6 +116,7 @@ impl AttachedHook {
             last_report: Mutex::default(),
             answers: Mutex::default(),
             turns: Mutex::default(),
+            logins: Mutex::default(),
             is_preparing: AtomicBool::new(false),
         })
     }
@@ -105,6 +125,7 @@ impl AttachedHook {
     pub(super) fn maintain(self: &Arc<Self>) {
         let has_failed = |turn: &Turn| turn.try_lock().is_ok_and(|failures| failures.are_recent());
         lock(&self.turns).retain(|_, turn| Arc::strong_count(turn) > 1 || has_failed(turn));
+        lock(&self.logins).retain(|_, places| Arc::strong_count(places) > 1);
         if !self.is_preparing.swap(true, Ordering::Relaxed) {
             let attached = Arc::clone(self);
             self.runtime.spawn(async move {
@@ -127,7 +148,7 @@ impl AttachedHook {
             kept.renewal = now + PAUSE;
             let attached = Arc::clone(self);
             let question = Arc::clone(question);
-            self.runtime.spawn(async move { drop(attached.ask_in_turn(&question, now).await) });
+            self.runtime.spawn(async move { drop(attached.ask_in_turn(&question, now, None).await) });
         }
         Some(Arc::clone(&kept.answer))
     }
@@ -135,12 +156,18 @@ impl AttachedHook {
     pub(super) async fn ask(self: &Arc<Self>, question: &Arc<Question>) -> Result<Arc<Answer>, HookFailure> {
         match self.kept(question) {
             Some(answer) => Ok(answer),
-            None => self.ask_in_turn(question, Instant::now()).await,
+            None => self.ask_in_turn(question, Instant::now(), question.address).await,
         }
     }
 
     /// Asks the plugin, unless the same question gets its answer first. The call and the wait for it end after `limits.wait`.
-    async fn ask_in_turn(&self, question: &Question, began: Instant) -> Result<Arc<Answer>, HookFailure> {
+    /// The call takes one of the places of `address`. A renewal has none, so that new logins cannot end those of their neighbours.
+    async fn ask_in_turn(
+        &self,
+        question: &Question,
+        began: Instant,
+        address: Option<IpAddr>,
+    ) -> Result<Arc<Answer>, HookFailure> {
         let failure = || HookFailure { hook: self.hook.name.clone() };
         let wait = Duration::from_millis(self.hook.limits.wait_ms.into());
         let turn = Arc::clone(lock(&self.turns).entry(question.asker.clone()).or_default());
@@ -151,6 +178,10 @@ impl AttachedHook {
         if failures.count >= MAX_FAILURES && failures.are_recent() {
             return Err(failure());
         }
+        let new_places = || Arc::new(Semaphore::new(LOGINS_OF_ADDRESS));
+        let places = address.map(|address| Arc::clone(lock(&self.logins).entry(address).or_insert_with(new_places)));
+        let place = OptionFuture::from(places.as_deref().map(Semaphore::acquire));
+        let _place = tokio::time::timeout_at(began + wait, place).await.map_err(|_| self.overloaded())?;
         let asked = Instant::now();
         let late = |_| Err(CallFailure(format!("it has not answered within limits.wait ({wait:?})")));
         match tokio::time::timeout_at(began + wait, self.call(question)).await.unwrap_or_else(late) {

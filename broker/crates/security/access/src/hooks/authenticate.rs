@@ -35,14 +35,12 @@ impl LoginAttempt {
             listener: &'a str,
             host: IpAddr,
         }
-        let (claim, secret) = match credential {
-            Credential::Password { user, password } => (user, Some(password)),
-            Credential::Token { token } => (token, Some(token)),
-            Credential::Certificate { user, .. } => (user, None),
+        let secret = match credential {
+            Credential::Password { password: secret, .. } | Credential::Token { token: secret } => Some(secret),
+            Credential::Certificate { .. } => None,
         };
-        // Anybody can claim many names, so an address has only two turns.
-        let asker = format!("{host} {}", claim.bytes().fold(0, |sum, byte| sum ^ byte) % 2);
-        Self(Question::new(&Request { credential, listener, host: host.to_canonical() }, &asker, secret))
+        let host = host.to_canonical();
+        Self(Question::of_login(&Request { credential, listener, host }, host, secret))
     }
 }
 

@@ -51,6 +51,13 @@ struct RequestedResource<'a> {
     name: &'a str,
 }
 
+fn question(image: &Image, identity: &Identity, operation: Operation, resource: Resource<'_>) -> Arc<Question> {
+    let Resource { kind, name } = if resource.kind == ResourceType::Cluster { Resource::CLUSTER } else { resource };
+    let request =
+        Request { client: Client::of(identity, image), operation, resource: RequestedResource { kind, name } };
+    Question::new(&request, &identity.principal)
+}
+
 /// The clients that wait for a hook, or have got no answer.
 #[derive(Debug, Default)]
 pub(super) struct Undecided {
@@ -123,12 +130,9 @@ impl Authorizer {
         image: &Image,
         identity: &Identity,
         operation: Operation,
-        Resource { kind, name }: Resource<'_>,
+        resource: Resource<'_>,
     ) -> Result<Opinion, HookFailure> {
-        let name = if kind == ResourceType::Cluster { Resource::CLUSTER.name } else { name };
-        let request =
-            Request { client: Client::of(identity, image), operation, resource: RequestedResource { kind, name } };
-        let question = Question::new(&request, &identity.principal, None);
+        let question = question(image, identity, operation, resource);
         let mut opinion = Opinion::None;
         for attached in self.hooks.of(image, HookKind::Authorize)? {
             match *self.ask_now(&attached, identity, &question)? {
@@ -138,6 +142,20 @@ impl Authorizer {
             }
         }
         Ok(opinion)
+    }
+
+    /// Returns the name of a hook whose kept answer is a denial. This asks no question.
+    pub(crate) fn denying_hook(
+        &self,
+        image: &Image,
+        identity: &Identity,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Option<String> {
+        let hooks = image.has_hook(HookKind::Authorize).then(|| self.hooks.of(image, HookKind::Authorize))?.ok()?;
+        let question = question(image, identity, operation, resource);
+        let denies = |attached: &&Arc<AttachedHook>| matches!(attached.kept(&question).as_deref(), Some(Answer::Deny));
+        hooks.iter().find(denies).map(|attached| attached.hook.name.clone())
     }
 
     fn ask_now(

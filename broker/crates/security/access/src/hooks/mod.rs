@@ -69,6 +69,16 @@ pub struct HookFailure {
     pub hook: String,
 }
 
+impl HookFailure {
+    /// Returns true if a message tells of such a failure. Kafka's protocol has no code for it, and the problems of files have only texts.
+    pub fn is_in(text: &str) -> bool {
+        text.split("the hook ")
+            .skip(1)
+            .filter_map(|rest| rest.split_once(' '))
+            .any(|it| it.1.starts_with("gives no answer;"))
+    }
+}
+
 /// What the hooks need of their node.
 #[derive(Debug)]
 struct HookNode {
@@ -86,6 +96,7 @@ struct HookNode {
 pub(crate) struct Hooks {
     node: OnceLock<HookNode>,
     attached: Mutex<AttachedHooks>,
+    admission_turns: admit::AdmissionTurns,
     undecided: authorize::Undecided,
     secrets: secrets::UsedSecrets,
 }

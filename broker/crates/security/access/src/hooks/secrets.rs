@@ -109,8 +109,7 @@ impl Authorizer {
         let all = self.hooks.of(image, HookKind::Secrets).map_err(unavailable)?;
         let attached = all.iter().find(|attached| attached.hook.name == name);
         let attached = attached.ok_or_else(|| HookSecretError::NoHook(name.to_owned()))?;
-        let answer =
-            attached.ask(&Question::new(&Request { path, key }, reference, None)).await.map_err(unavailable)?;
+        let answer = attached.ask(&Question::new(&Request { path, key }, reference)).await.map_err(unavailable)?;
         self.hooks.secrets.note(reference, &answer);
         Ok(answer)
     }

@@ -23,6 +23,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest)
         };
         return CreatePartitionsResponse::default().with_results(request.topics.iter().map(failed).collect());
     }
+    let _turn = cx.admission_turn().await;
     let image = cx.server.cluster.image();
     let cascade = request.unknown_tagged_fields.contains_key(&CASCADE_TAG);
     // A topic that the request names twice gets one error.

@@ -44,6 +44,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
     };
     let mut decided: Vec<_> =
         first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(|it| (it.0, decide(it))).collect();
+    let _turn = cx.admission_turn().await;
     let mut planned = context.cluster.image();
     for (_, outcome) in &mut decided {
         let Ok(new) = outcome else { continue };

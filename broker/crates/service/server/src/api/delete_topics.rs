@@ -7,8 +7,9 @@
 use super::errors::{self, Failure};
 use super::once::first_of_each;
 use super::{RequestContext, last_point, text};
+use millrace_access::hooks::NotAdmitted;
 use millrace_access::{Operation, Resource};
-use millrace_metadata::{Command, Image, Response};
+use millrace_metadata::{Command, HookKind, Image, Response};
 use millrace_model::{IntoOrdered as _, TopicId, duration_of};
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -52,7 +53,9 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> 
         let admit = |id: TopicId| cx.admit_mutation(|| command(id)).map(|()| id);
         one.outcome = one.outcome.clone().and_then(admit);
     }
-    ask_hooks(&cx, &image, &mut given, cascade).await;
+    if image.has_hook(HookKind::Admit) {
+        ask_hooks(&cx, &image, &mut given, cascade).await;
+    }
     let mut deleted = delete(&cx, ids(&given), cascade, duration_of(request.timeout_ms)).await.into_iter();
     let results = given.into_iter().map(|given| {
         let outcome = given.outcome.and_then(|id| match deleted.next() {
@@ -77,9 +80,10 @@ async fn ask_hooks(cx: &RequestContext, image: &Arc<Image>, given: &mut [Given],
         let mut failed = Vec::new();
         for (id, one) in open {
             let name = image.topic_by_id(id).map_or("", |topic| &topic.name);
-            let command = || cx.overriding(image, Command::DeleteTopics { topics: vec![id] }, cascade);
-            one.outcome = cx.ask_hooks(&mut planned, name, command).await.map(|()| id);
-            if one.outcome.is_err() {
+            let command = cx.overriding(image, Command::DeleteTopics { topics: vec![id] }, cascade);
+            let admitted = cx.server.authorizer.admit(&mut planned, &cx.caller, &command).await;
+            one.outcome = admitted.as_ref().map(|()| id).map_err(|error| cx.not_admitted(error, name));
+            if matches!(admitted, Err(NotAdmitted::Invalid(_))) {
                 failed.push((id, one));
             }
         }

@@ -25,6 +25,7 @@ use millrace_protocol::messages::metadata_response::{
 use millrace_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 /// The most topics that are automatically created with one command.
@@ -71,12 +72,13 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
         let error = if cx.version >= 6 { ErrorCode::ListenerNotFound } else { ErrorCode::LeaderNotAvailable };
         hide_leader(&mut topics, broker.id(), error);
     }
-    if creates {
-        let mut planned = std::sync::Arc::clone(&image);
+    let is_missing = |topic: &MetadataResponseTopic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code();
+    if creates && topics.iter().any(is_missing) {
+        let turn = cx.admission_turn().await;
+        let mut planned = context.cluster.image();
         let mut missing = Vec::new();
-        for topic in &mut topics {
-            let is_missing = topic.error_code == ErrorCode::UnknownTopicOrPartition.code();
-            let Some(name) = topic.name.clone().filter(|_| is_missing) else { continue };
+        for topic in topics.iter_mut().filter(|topic| is_missing(topic)) {
+            let Some(name) = topic.name.clone() else { continue };
             let command = || Command::CreateTopics { topics: vec![default_topic(context, &name)] };
             // Coordinators create their topics with settings of their own.
             let admitted =
@@ -90,7 +92,7 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
                 Err(_) => {}
             }
         }
-        create_missing(&cx, &image, missing.iter().map(|name| name.as_str()));
+        create_missing(&cx, &image, missing.iter().map(|name| name.as_str()), turn);
     }
     let brokers = image.brokers().filter(|broker| !broker.fenced && Some(broker.id()) != absent);
     let brokers =
@@ -194,7 +196,12 @@ fn describe(image: &Image, topic: &Topic) -> MetadataResponseTopic {
 
 /// Creates missing topics with the broker's defaults, in the background. Skips topics that are already being created,
 /// and names that differ from an existing one only in '.' and '_'.
-fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<Item = &'a str>) {
+fn create_missing<'a>(
+    cx: &RequestContext,
+    image: &Image,
+    names: impl Iterator<Item = &'a str>,
+    turn: Option<OwnedMutexGuard<()>>,
+) {
     let context = &cx.server;
     let missing = names.filter(|name| image.colliding_topic(name).is_none() && check_topic_name(name).is_ok());
     let missing = missing.filter(|name| !InternalTopic::of(name).is_some_and(InternalTopic::is_only_for_nodes));
@@ -214,6 +221,7 @@ fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<I
     }
     let cx = cx.clone();
     let task = async move {
+        let _turn = turn;
         let context = &cx.server;
         // Between two parts, other changes of the metadata can take effect.
         for part in names.chunks(PART) {

@@ -137,6 +137,11 @@ impl RequestContext {
         self.server.authorizer.hidden_topics(&image, &self.caller, asked).render(message)
     }
 
+    /// See [`millrace_access::Authorizer::admission_turn`].
+    pub(super) async fn admission_turn(&self) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+        self.server.authorizer.admission_turn(&self.server.cluster.image(), &self.caller).await
+    }
+
     /// Asks the hooks about a change of the topic `asked`. Afterwards `planned` has that change, for the next topic of the request.
     pub(super) async fn ask_hooks(
         &self,
@@ -147,11 +152,19 @@ impl RequestContext {
         if !planned.has_hook(HookKind::Admit) {
             return Ok(());
         }
-        self.server.authorizer.admit(planned, &self.caller, &command()).await.map_err(|error| match &error {
-            NotAdmitted::Refused { .. } => (ErrorCode::PolicyViolation, self.hide_topics(&Message::of(&error), asked)),
+        self.server
+            .authorizer
+            .admit(planned, &self.caller, &command())
+            .await
+            .map_err(|error| self.not_admitted(&error, asked))
+    }
+
+    pub(super) fn not_admitted(&self, error: &NotAdmitted, asked: &str) -> Failure {
+        match error {
+            NotAdmitted::Refused { .. } => (ErrorCode::PolicyViolation, self.hide_topics(&Message::of(error), asked)),
             NotAdmitted::Undecided(failure) => (ErrorCode::RequestTimedOut, failure.to_string()),
             NotAdmitted::Invalid(error) => (super::errors::apply(error), self.explain(error, asked)),
-        })
+        }
     }
 
     /// Returns the command that makes a change of topics, and stops the dependents that the caller may override.

@@ -7,7 +7,7 @@ use crate::group::records::{
     ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, RegexValue, TargetEpochValue,
 };
 use crate::group::types::{GroupError, GroupOptions, TopicFilter};
-use millrace_metadata::Image;
+use millrace_metadata::{HookKind, Image};
 use millrace_model::{IntoOrdered as _, Timestamp};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,10 +96,14 @@ impl<'a> Draft<'a> {
                 self.group.regexes().map(|(regex, value)| (Arc::clone(regex), Arc::clone(value))).collect();
             for (regex, value) in known {
                 // Members with different rights would otherwise undo each other's results without end.
-                if visible.is_some() && u64::try_from(value.version) == Ok(self.image.index()) {
+                let can_only_grow = visible.is_some() && u64::try_from(value.version) == Ok(self.image.index());
+                if can_only_grow && !self.image.has_hook(HookKind::Authorize) {
                     continue;
                 }
-                let topics = regex::topics_matching(&regex, self.image, visible);
+                let mut topics = regex::topics_matching(&regex, self.image, visible);
+                if can_only_grow {
+                    topics.extend(value.topics.iter().cloned());
+                }
                 if value.topics != topics {
                     self.resolve(&regex, topics, now);
                     changed = true;

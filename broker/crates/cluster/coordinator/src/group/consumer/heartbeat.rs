@@ -6,15 +6,19 @@ use super::group::ConsumerMember;
 use super::reconcile;
 use crate::group::classic::Token;
 use crate::group::describe::numbers;
-use crate::group::machine::{GroupMachine, GroupStep, Kind, Now, Reply};
+use crate::group::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, MemberState};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{ConsumerHeartbeat, ConsumerHeartbeatReply, ExplainedError, GroupError};
 use crate::group::{AWAY, LEFT, LONGEST};
+use millrace_metadata::HookKind;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The interval at which the regular expressions of a group are resolved again while there is an `authorize` hook.
+const HOOK_PERIOD_MS: i64 = 5000;
 
 impl GroupMachine {
     pub(in crate::group) fn consumer_heartbeat(
@@ -86,7 +90,10 @@ impl GroupMachine {
         let image = self.images.image();
         let (group, records) = self.group_for(beat)?;
         let is_upgrade = !records.is_empty();
-        let topics_may_differ = self.groups.get(&beat.group).is_none_or(|group| group.seen != image.index());
+        // A hook can permit further topics without a change of the metadata.
+        let period = if image.has_hook(HookKind::Authorize) { now.wall.get() / HOOK_PERIOD_MS } else { 0 };
+        let is_current = |group: &Group| (group.seen, group.seen_period) == (image.index(), period);
+        let topics_may_differ = !self.groups.get(&beat.group).is_some_and(is_current);
         let mut draft = Draft::new(&beat.group, group, records, &image);
         draft.check_room(&beat.member_id, beat.instance_id.as_deref(), &self.options)?;
         let before = find(&mut draft, beat)?;
@@ -113,6 +120,7 @@ impl GroupMachine {
         let records = draft.into_records();
         if !renewed && let Some(group) = self.groups.get_mut(&beat.group) {
             group.seen = image.index();
+            group.seen_period = period;
         }
         self.expect_signs_of_life(&beat.group, &member, &before.current, &current, now);
         let dismissed = if is_upgrade { self.dismiss_parked(&beat.group, now) } else { Vec::new() };
