@@ -4,6 +4,8 @@
 use crate::aggregates::{apply, expect_values, files, read};
 use crate::commands::{done, run};
 use crate::hostile::produce_batch;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Clock as _, SystemClock};
@@ -159,6 +161,8 @@ fn the_plugins_of_a_topic_get_no_record_before_its_policy() {
     assert_eq!(produce(&broker, "customers.eu", &[&bad]), INVALID_RECORD);
     assert!(done(&broker, &["plugin", "refusals", "customers.eu"], "").contains(r#""email":"***""#));
     let again = files(&[("customers.eu", &with_letters)]);
+    done(&broker, &["apply", again.path().to_str().unwrap()], "");
+    let again = files(&[("customers.eu", &with_letters.replace("'5s'", "'6s'"))]);
     let (_, _, error) = run(&broker, &["apply", again.path().to_str().unwrap()], "");
     assert!(error.contains("would get around the policy customer-data"), "{error}");
 
@@ -357,13 +361,55 @@ fn no_address_is_stored_while_producers_create_topics_under_kills_and_changes_of
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign measure policies"]
-fn the_time_and_the_memory_of_a_policy_on_ten_thousand_topics() {
-    use kafka_protocol::messages::create_topics_request::CreatableTopic;
-    use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
-    let count = extent::variable("MILLRACE_POLICY_TOPICS", 10_000_usize, 10_000);
-    let mut broker = Broker::start();
-    let pid = broker.pid().unwrap();
+fn a_policy_that_would_drop_dead_letters_or_hash_them_again_is_refused_in_either_order() {
+    let Some(broker) = start() else { return };
+    let hash = policy("[[plugin]]\nuse = 'hash-fields'\nconfig = { fields = ['email'], algorithm = 'sha256' }\n");
+    let filter = policy("[[plugin]]\nuse = 'filter-fields'\nconfig.where = 'a == 1'\n");
+    let copy = "[[plugin]]\nuse = 'add-headers'\nstage = 'follow'\nconfig.texts.a = 'b'\noutputs = ['customers.out']\n";
+    let with_letters = format!("{copy}on-fault = 'dead-letter'\n");
+    let reason = "could drop the dead letters of customers.eu in customers.eu-dead-letters";
+    apply(&broker, &[("customers.out", ""), ("customers.eu-dead-letters", ""), ("customers.eu", &with_letters)]);
+    refused(&broker, &hash, reason);
+    refused(&broker, &filter, reason);
+    assert!(!accepted(&broker, "plan", &policy(MASK)).contains("applied twice"));
+
+    apply(&broker, &[("customers.eu", copy)]);
+    assert!(accepted(&broker, "apply", &hash).contains("pass it again in customers.out"));
+    refused(&broker, &format!("[topic]\nname = 'customers.eu'\n{with_letters}"), reason);
+}
+
+#[test]
+fn a_plan_warns_of_a_policy_that_moves_what_a_topic_masks() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("customers.eu", &format!("{MASK}stage = 'produce'\n")), ("customers.us", "")]);
+    let rename = policy("[[plugin]]\nuse = 'rename-fields'\nconfig.fields.email = 'mail'\n");
+    assert!(accepted(&broker, "plan", &rename).contains("a later mask then misses in these topics: customers.eu\n"));
+    assert!(!accepted(&broker, "plan", &policy(MASK)).contains("a later mask"));
+}
+
+#[test]
+fn the_schemas_of_a_topic_are_compared_with_its_policies() {
+    let Some(broker) = start() else { return };
+    let typed = |subject: &str, field: &str| {
+        let schema = format!(r#"{{"type": "record", "name": "C", "fields": [{{"type": "string", {field}}}]}}"#);
+        crate::schemas::ok(broker.http(), &format!("POST /subjects/{subject}/versions"), &json!({"schema": schema}));
+        format!(
+            "[topic]\nname = 'customers.eu'\n[topic.config]\n'millrace.value.format' = 'registry'\n'millrace.value.subject' = '{subject}'"
+        )
+    };
+    accepted(&broker, "apply", &typed("tagged", r#""name": "email", "confluent:tags": ["PII"]"#));
+    accepted(&broker, "apply", &policy(&MASK.replace("fields = ['email']", "tags = ['PII']")));
+    let planned = accepted(&broker, "plan", &typed("untagged", r#""name": "email""#));
+    assert!(planned.contains("policy customer-data: ") && planned.contains("has the tag PII"), "{planned}");
+
+    accepted(&broker, "apply --allow-removal", &policy(MASK));
+    accepted(&broker, "apply", &typed("renamed", r#""name": "mail""#));
+    let problems = || rest::send(broker.http(), "GET", "/v1/problems", "application/json", "").unwrap().1;
+    until(problems, |problems| problems.contains("schema-conflict"));
+}
+
+/// Creates `customers.0` and so on, and returns their names.
+fn create_topics(broker: &Broker, count: usize) -> Vec<String> {
     let names = Vec::from_iter((0..count).map(|number| format!("customers.{number}")));
     for names in names.chunks(500) {
         let topic = |name: &String| {
@@ -375,26 +421,68 @@ fn the_time_and_the_memory_of_a_policy_on_ten_thousand_topics() {
         // After a timeout, the topics exist.
         until(|| millrace_tests::wire::ask(&broker.bootstrap(), &request).is_ok(), |is_answered| *is_answered);
     }
-    let write_to_all = |broker: &Broker| {
-        for name in &names {
-            until(|| produce(broker, name, &[PLAIN]), |error| *error == 0);
-        }
-    };
-    write_to_all(&broker);
+    names
+}
 
-    // The plan compiles the plugin, which takes the same time for any number of topics.
-    accepted(&broker, "plan", &policy(MASK));
+fn write_to_each(broker: &Broker, topics: &[String], value: &str) {
+    for topic in topics {
+        until(|| produce(broker, topic, &[value]), |error| *error == 0);
+    }
+}
+
+#[test]
+fn a_quiet_topic_that_keeps_no_instance_has_its_mask_its_counters_and_its_problems() {
+    let Some(broker) = start() else { return };
+    let names = create_topics(&broker, 120);
+    accepted(&broker, "apply", &policy(MASK));
+    write_to_each(&broker, &names, PLAIN);
+    let metrics = crate::hostile::metrics(broker.http());
+    let memory = metrics.lines().filter(|line| line.starts_with("millrace_plugin_memory_bytes{"));
+    assert_eq!(memory.filter(|line| !line.ends_with(" 0")).count(), 100, "{metrics}");
+
+    // A field that an earlier instance has found stays found.
+    write_to_each(&broker, &names[119..], "{}");
+    accepted(&broker, "apply", "[topic]\nname = 'customers.new'");
+    write_to_each(&broker, &["customers.new".to_owned()], "{}");
+    let get = |path| rest::send(broker.http(), "GET", path, "application/json", "").unwrap().1;
+    let problems = until(|| get("/v1/problems"), |problems| problems.contains("customers.new"));
+    assert!(!problems.contains("customers.119"), "{problems}");
+    expect_values(&broker, "customers.119", &format!("{MASKED} {{}}"));
+
+    let flow: Value = serde_json::from_str(&get("/v1/flow?topic=customers.119")).unwrap();
+    assert!(flow["parts"].as_array().unwrap().iter().any(|part| part["title"] == "policy customer-data"), "{flow}");
+    let is_stored = |edge: &&Value| edge["to"] == "topic customers.119";
+    assert_eq!(flow["edges"].as_array().unwrap().iter().find(is_stored).unwrap()["records"], 2, "{flow}");
+    assert_eq!(run(&broker, &["topics"], "").1.matches("(policy customer-data)").count(), 121);
+}
+
+#[test]
+#[ignore = "a benchmark: .ci/campaign measure policies"]
+fn the_time_and_the_memory_of_a_policy_on_ten_thousand_topics() {
+    let count = extent::variable("MILLRACE_POLICY_TOPICS", 10_000_usize, 10_000);
+    let mut broker = Broker::start();
+    let pid = broker.pid().unwrap();
+    let names = create_topics(&broker, count);
+    // Returns the CPU time for each topic.
+    let write_to_all = || {
+        let before = Usage::of(pid).cpu;
+        write_to_each(&broker, &names, PLAIN);
+        (Usage::of(pid).cpu - before) / count as u32
+    };
+    write_to_all();
+    eprintln!("without the policy: {:.0?} of CPU time for a batch", write_to_all());
+
     let before = Usage::of(pid);
+    let added_mb = || (Usage::of(pid).resident_kb as f64 - before.resident_kb as f64) / 1024.0;
     let began = Instant::now();
     assert_eq!(apply_over_http(broker.http(), &[policy(MASK)]).unwrap().0, 200);
     let took = began.elapsed();
-    let applied = Usage::of(pid);
-    let added_mb = |usage: &Usage| (usage.resident_kb as f64 - before.resident_kb as f64) / 1024.0;
-    eprintln!("{count} topics: applied in {took:.2?} with {:.2?} of CPU time", applied.cpu - before.cpu);
-    eprintln!("memory added by the policy: {:.1} MB", added_mb(&applied));
-    assert!(added_mb(&applied) <= 50.0);
-
-    write_to_all(&broker);
-    eprintln!("after a record in each topic: {:.1} MB", added_mb(&Usage::of(pid)));
+    eprintln!("{count} topics: applied in {took:.2?} with {:.2?} of CPU time", Usage::of(pid).cpu - before.cpu);
+    eprintln!("memory added by the policy: {:.1} MB", added_mb());
+    for round in 1..=3 {
+        let cpu = write_to_all();
+        eprintln!("after {round} batches in each topic: {:.1} MB, and {cpu:.0?} of CPU time for a batch", added_mb());
+    }
     assert_eq!(read(&broker.bootstrap(), names.last().unwrap()).pop().unwrap().1, MASKED);
+    assert!(added_mb() <= 50.0);
 }

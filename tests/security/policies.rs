@@ -52,6 +52,30 @@ fn a_user_needs_a_right_for_a_policy_and_cannot_touch_or_precede_that_of_an_admi
 }
 
 #[test]
+fn a_user_neither_undoes_nor_overhears_the_policy_of_another_and_gets_no_veto() {
+    let site = Site::start();
+    site.create(&["customers.eu"]);
+    site.apply("admin", &["[topic]\nname = 'table'\nconfig = { 'cleanup.policy' = 'compact' }"]);
+    site.push_dynamic();
+    site.grant("alice", &["all topic customers.eu", "read topic table", "all policy own"]);
+    site.grant("bob", &["all topic customers.eu", "all policy team"]);
+    site.apply("bob", &[&policy("team", "customers.eu", &format!("{QUOTE}{MASK}"))]);
+    let lacks = |rest: &str, right| {
+        site.lacks("alice", "POST /v1/apply", &files(&[&policy("own", "customers.eu", rest)]), right)
+    };
+    lacks("[[plugin]]\nuse = 'rename-fields'\nconfig.fields.email = 'mail'\n", "ALTER on the policy \"team\"");
+    lacks("order = 1\n[[plugin]]\nuse = 'enrich'\ntable.topic = 'table'\n", "ALTER_CONFIGS on the topic \"table\"");
+
+    site.produce("admin", "customers.eu", r#"{"bad":1,"email":"ada@example.com"}"#, "");
+    for report in ["refusals", "logs"] {
+        let path = format!("/v1/topics/customers.eu/{report}");
+        site.await_text(&path, "ada@");
+        let sees = |user| site.get(user, &path).to_string().contains("ada@");
+        assert_eq!(["alice", "bob"].map(sees), [false, true], "{report}");
+    }
+}
+
+#[test]
 fn only_an_administrator_changes_hooks_and_their_secrets_stay_hidden() {
     let site = Site::start();
     let admin = basic("admin", "admin-password");

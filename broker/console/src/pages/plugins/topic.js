@@ -95,7 +95,7 @@ function TopicQuery({ query, plugins, may }) {
 /** @param {{plugins: Attachment[], may: May}} props */
 function Pipeline({ plugins, may }) {
 	if (plugins.length === 0)
-		return html`<${ui.Empty} icon="plugin" title="This topic has no plugins">Add one in the workbench, and try it on the stored records.<//>`;
+		return html`<${ui.Empty} icon="plugin" title="This topic has no plugins of its own">Add one in the workbench, and try it on the stored records.<//>`;
 	return Object.entries(STAGES).map(([stage, about]) => {
 		const steps = plugins
 			.filter((it) => it.info.stage === stage && !it.info.follow?.query)

@@ -11,6 +11,7 @@ use crate::security::Owner;
 use crate::{ApplyError, Attachment, FaultPolicy, Image, InternalTopic, LinkError, Response, Stage, Topic};
 use millrace_model::{Message, TopicId, message};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -90,7 +91,7 @@ impl Policy {
     }
 
     /// Returns its place among the policies of a topic. A user's policy must not get what that of an administrator hides.
-    fn rank(&self) -> (bool, i32, &str) {
+    pub fn rank(&self) -> (bool, i32, &str) {
         (self.owner().is_some(), self.order, &self.name)
     }
 }
@@ -125,6 +126,20 @@ impl Topic {
     /// Returns the plugins that its records pass before they are stored, in order. [`produce_stage`] has their fault policies.
     pub fn produce_plugins(&self) -> impl Iterator<Item = &Attachment> {
         self.policy_plugins().chain(self.attachments.iter().filter(|attachment| attachment.stage == Stage::Produce))
+    }
+
+    /// Returns the topic as if the plugins of its policies were the first of its own.
+    pub fn with_policy_plugins(&self) -> Cow<'_, Self> {
+        if self.policies.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let attachments = self.policy_plugins().chain(&self.attachments).cloned().collect();
+        Cow::Owned(Self { attachments, policies: Vec::new(), ..self.clone() })
+    }
+
+    /// Returns the policy of each of its [`Self::policy_plugins`].
+    pub fn policies_of_plugins(&self) -> impl Iterator<Item = &Policy> {
+        self.policies.iter().flat_map(|policy| policy.attachments.iter().map(|_| &**policy))
     }
 
     /// Returns true if its records pass a plugin before they are stored.

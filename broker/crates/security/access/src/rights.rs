@@ -184,6 +184,11 @@ pub fn of_policy(image: &Image, is_admin: bool, old: Option<&Policy>, new: Optio
     } else if new.is_some_and(Policy::has_wildcard) {
         rights.push(administer.needed_for("a policy with * in its topics"));
     }
+    // No override stops a policy, so a mere reader must not get that veto.
+    let tables = plugins.iter().filter_map(Attachment::lookup_table).map(|table| table.topic.as_str());
+    let pinned = tables.chain(plugins.iter().filter_map(Attachment::dead_letters));
+    let purpose = "a policy, which keeps it from being deleted";
+    rights.extend(pinned.map(|topic| Right::topic(Operation::AlterConfigs, topic).needed_for(purpose)));
     for topic in new.iter().flat_map(|new| &new.topics) {
         rights.push(Right::topic(Operation::AlterConfigs, topic).needed_for("a policy"));
         rights.extend(plugins.iter().flat_map(|plugin| of_attachment(image, topic, topic, plugin)));

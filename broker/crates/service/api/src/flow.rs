@@ -76,7 +76,7 @@ pub struct FlowPart {
     pub kind: PartKind,
     /// Its name. That of a producer is its client id.
     pub name: String,
-    /// What a step of a query does, such as "join orders with customers".
+    /// What a step of a query does, such as "join orders with customers", or which policy a plugin belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
     /// Whether it works.

@@ -6,7 +6,7 @@
 
 use super::FileService;
 use super::attach_only::{is_left_alone, only_creates, without_ignored_files};
-use super::policies::{check_dead_letters, planned_policies};
+use super::policies::planned_policies;
 use super::schemas::SchemaPlan;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -245,7 +245,7 @@ impl FileService {
             plan.unnamed.retain(|topic| self.guard.may_topic(caller, Operation::DescribeConfigs, topic));
             FileGuard(&self.guard).authorize_steps(caller, image, &mut plan)?;
             self.plan_policies(caller, request, image, &mut plan).await?;
-            check_dead_letters(&desired, image, &plan)?;
+            self.check_dead_letters(&desired, image, &mut plan).await?;
             check_bypasses(&*self.store, &desired, image, &plan).await?;
             self.schemas.check_types(&desired, image, &mut plan).await?;
             self.schemas.check_other_queries(caller, image, &mut plan).await;

@@ -1,5 +1,6 @@
 //! Plans policy files, and lists, rolls back and deletes policies.
 
+mod dead_letters;
 mod effects;
 
 use super::FileService;
@@ -21,8 +22,6 @@ use millrace_metadata::{Command, FaultPolicy, Image, Plugin, Policy, StoredPolic
 use millrace_model::{IntoOrdered as _, Message, message};
 use millrace_plugins::{Kind, traits_of};
 use std::collections::BTreeMap;
-
-pub(super) use effects::check_dead_letters;
 
 /// Returns the metadata after the commands of a plan, or their refusal as a problem at this place.
 pub(super) fn try_plan(plan: &Plan, image: &Image, place: &FileLocation) -> Result<Image, Problems> {
@@ -82,6 +81,8 @@ impl FileService {
             self.check_plugins_of(&file, &policy).await?;
             add_change(plan, image, &name, Some(&policy));
             let after = try_plan(plan, image, &file.name.place)?;
+            let writers = Vec::from_iter(after.topics().map(AsRef::as_ref));
+            self.check_second_pass(&policy, &writers, &file.name.place, plan).await?;
             self.add_effects(caller, &policy, &after, plan).await;
         }
         Ok(())
@@ -116,7 +117,17 @@ impl FileService {
     /// Returns the rights that a caller needs to replace the policy with a name.
     fn rights_for(&self, caller: &Caller, image: &Image, name: &str, new: Option<&Policy>) -> Vec<Right> {
         let old = image.policy(name).map(|stored| &*stored.policy);
-        rights::of_policy(image, self.is_administrator(caller), old, new)
+        let is_administrator = self.is_administrator(caller);
+        let mut rights = rights::of_policy(image, is_administrator, old, new);
+        // It could rename the fields that the later policy hides.
+        if let Some(new) = new.filter(|new| new.changes_records && !is_administrator) {
+            let is_later = |other: &Policy| other.name != name && other.rank() > (true, new.order, name);
+            let later =
+                image.policies().filter(|other| is_later(other) && new.topics.iter().any(|topic| other.matches(topic)));
+            let right = |other: &Policy| Right::new(Operation::Alter, Resource::policy(&other.name));
+            rights.extend(later.map(|other| right(other).needed_for("a policy that runs before it; or raise `order`")));
+        }
+        rights
     }
 
     /// Returns the policy of a file with its present owner, and the entries that the plugin store lacks for it.

@@ -1,10 +1,13 @@
 //! What the plugins of a topic have logged, the records that they have refused, and where they spend their time.
 
 use super::PluginService;
-use millrace_access::{Caller, Operation, RecordHolder, rights};
+use millrace_access::{Caller, Operation, RecordHolder, Resource, rights};
 use millrace_api::{LogsAnswer, LogsQuery, ProfileAnswer, ProfileQuery, RefusalsAnswer};
 use millrace_control::logs::read_log;
 use millrace_control::{ControlError, required};
+use millrace_metadata::Topic;
+use millrace_model::{IntoOrdered as _, message};
+use std::collections::BTreeMap;
 
 impl PluginService {
     /// Returns the last lines that the plugins of a topic have logged.
@@ -21,7 +24,22 @@ impl PluginService {
         self.guard.authorize_records(caller, topic, place)?;
         let topic = self.metadata.topic(topic)?;
         self.guard.authorizer().audit_read_of(&self.metadata.image(), caller, ("logs", &topic.name), place);
-        read_log(required(&self.io)?, &topic.name, query).await
+        let mut answer = read_log(required(&self.io)?, &topic.name, query).await?;
+        let withheld = self.withheld_plugins(caller, &topic);
+        answer.lines.retain(|line| {
+            !line.get("plugin").and_then(|plugin| plugin.as_str()).is_some_and(|plugin| withheld.contains_key(plugin))
+        });
+        Ok(answer)
+    }
+
+    /// Returns the plugins of policies whose words the caller may not see, each with its policy. They get the records before these are masked.
+    fn withheld_plugins<'a>(&self, caller: &Caller, topic: &'a Topic) -> BTreeMap<String, &'a str> {
+        let may_alter = |resource| self.guard.may(caller, Operation::Alter, resource);
+        let all = topic.policy_plugins().zip(topic.policies_of_plugins());
+        let withheld = all.filter(|(_, policy)| {
+            !may_alter(Resource::CLUSTER) && (policy.owner().is_none() || !may_alter(Resource::policy(&policy.name)))
+        });
+        withheld.map(|(attachment, policy)| (attachment.plugin.to_string(), policy.name.as_str())).into_map()
     }
 
     /// Samples the plugins of a topic's file on all brokers. Those on internal topics whose reports the caller may not see are left out.
@@ -61,7 +79,13 @@ impl PluginService {
         let is_step = |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());
         answer.refusals.iter_mut().filter(|refusal| is_step(&refusal.plugin)).for_each(|refusal| refusal.offset = None);
         self.add_refusals_of_copies(caller, &topic.name, &mut answer).await;
+        let withheld = self.withheld_plugins(caller, &topic);
         for refusal in &mut answer.refusals {
+            if let Some(policy) = withheld.get(&refusal.plugin) {
+                refusal.reason =
+                    message!("only its producer and those who may change the policy {policy} see the reason");
+                refusal.stack.clear();
+            }
             refusal.origin.take_if(|origin| !self.guard.may_topic(caller, Operation::Describe, &origin.topic));
         }
         Ok(answer)

@@ -16,7 +16,8 @@ pub fn list(ListOptions { internal, connection }: &ListOptions, output: &mut Out
     // Without the rows of the internal topics, a topic with a join would seem to have no plugin.
     let behind = behind_internal_topics(if *internal { &[] } else { topics.as_slice() });
     let row = |topic: TopicInfo| {
-        let mut plugins: Vec<String> = topic.plugins.into_iter().map(|one| one.plugin).collect();
+        let mut plugins = Vec::from_iter(topic.policies.iter().map(|policy| format!("(policy {})", policy.name)));
+        plugins.extend(topic.plugins.into_iter().map(|one| one.plugin));
         plugins.extend(behind.get(&topic.name).into_iter().flatten().cloned());
         if let Some(newest) = topic.generations.iter().map(|one| one.generation).max() {
             plugins.push(format!("(generation {newest})"));

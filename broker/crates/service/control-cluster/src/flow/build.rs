@@ -4,7 +4,9 @@ use super::graph::{Edge, Graph, Part};
 use millrace_api::reports::ProducerReport;
 use millrace_api::{EdgeKind, FlowEdge, FlowPart, PartKind, PartState, UsageAnswer, is_topic_of_brokers};
 use millrace_config::kafka_keys::DEAD_LETTER_TOPIC;
-use millrace_control::stats::{Accounts, Logs, PassedRecords, Reports, SinkPositions, count, owner_of_group, usage_of};
+use millrace_control::stats::{
+    Accounts, Logs, PassedRecords, Reports, SinkPositions, count, owner_of_group, usage_of, usage_with_policies,
+};
 use millrace_metadata::{
     Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, TargetState, Topic, query_of_internal,
 };
@@ -189,12 +191,16 @@ impl<'a> Builder<'a> {
     fn add_topic(&mut self, topic: &'a Topic) {
         let kind = if topic.view_of.is_some() { PartKind::View } else { PartKind::Topic };
         let (own, mut entry) = (self.add(part(format!("topic {}", topic.name), kind, &topic.name), None), None);
-        for (at, Attachment { plugin, stage, follow, .. }) in topic.attachments.iter().enumerate() {
+        let mut policies = topic.policies_of_plugins();
+        for (at, Attachment { plugin, stage, follow, .. }) in
+            topic.policy_plugins().chain(&topic.attachments).enumerate()
+        {
             let name = follow.as_ref().map_or(&plugin.name, |follow| &follow.name);
             let subject = ProblemSubject::plugin(&topic.name, name);
             let shown = FlowPart {
                 state: paused_if(follow.is_some() && topic.control(name).paused),
                 topic: Some(topic.name.clone()),
+                title: policies.next().map(|policy| format!("policy {}", policy.name)),
                 stage: Some(*stage),
                 plugin: Some(plugin.to_string()),
                 ..part(
@@ -219,8 +225,9 @@ impl<'a> Builder<'a> {
         let mut last = topic.view_of.and_then(|_| Some((self.topic(&image.source(topic).name)?, None)));
         // The part from which the next plugin at the follow stage gets them.
         let mut source = own;
-        for (at, attachment) in topic.attachments.iter().enumerate() {
-            let usage = usage_of(topic, at, all.get(&topic.name).into_iter().flatten()).cloned().unwrap_or_default();
+        for (at, attachment) in topic.policy_plugins().chain(&topic.attachments).enumerate() {
+            let figures = all.get(&topic.name).into_iter().flatten();
+            let usage = usage_with_policies(topic, at, figures).cloned().unwrap_or_default();
             let part = own + 1 + at;
             if let Some(follow) = &attachment.follow {
                 for input in follow.open_inputs() {

@@ -3,10 +3,9 @@
 use crate::FileService;
 use millrace_access::{Caller, Operation};
 use millrace_api::PolicyReach;
-use millrace_config::Problems;
 use millrace_config::kafka_keys::{RecordFormat, TopicSchemas};
-use millrace_control_plan::{Desired, Plan};
-use millrace_metadata::{Attachment, Command, Image, Policy, Property, Stage, Topic, produce_stage};
+use millrace_control_plan::{Plan, is_known_to_hide};
+use millrace_metadata::{Attachment, Image, Policy, Property, Topic, produce_stage};
 use millrace_model::{Message, abridged, message};
 use std::collections::BTreeSet;
 
@@ -21,27 +20,6 @@ fn loses_dead_letters(topic: &Topic) -> bool {
     topic.produce_plugins().zip(&stage).any(|(stated, running)| stated.on_fault != running.on_fault)
 }
 
-/// Refuses the plugins of topic files whose dead letters would have what a policy has changed.
-pub(crate) fn check_dead_letters(desired: &[Desired], before: &Image, plan: &Plan) -> Result<(), Problems> {
-    if desired.is_empty() || before.policies().next().is_none() && super::planned_policies(plan).next().is_none() {
-        return Ok(());
-    }
-    let after = plan.applied_to(before);
-    let mut problems = Vec::new();
-    for Desired { file, .. } in desired {
-        let mut policies = after.topic(&file.name.value).into_iter().flat_map(|topic| &topic.policies);
-        let Some(policy) = policies.find(|policy| policy.changes_records) else { continue };
-        for plugin in file.plugins.iter().filter(|plugin| plugin.stage == Stage::Produce && plugin.has_dead_letters()) {
-            problems.push(plugin.component.place.problem(message!(
-                "the dead letters of this plugin would get around the policy {}, because they are the records as \
-                 producers send them; choose another on-fault, or run the plugin at the follow stage",
-                policy.name
-            )));
-        }
-    }
-    Problems::check(problems)
-}
-
 impl FileService {
     /// Returns the topics of an image that a policy reaches, and that the caller may know.
     pub(super) fn reach_of(&self, caller: &Caller, policy: &Policy, image: &Image) -> PolicyReach {
@@ -52,6 +30,16 @@ impl FileService {
         PolicyReach { policy: policy.name.clone(), count, topics }
     }
 
+    async fn may_move_fields(&self, policy: &Policy) -> bool {
+        let subject = super::subject_of(policy);
+        for plugin in &policy.attachments {
+            if !self.store.effects(&subject, plugin).await.ok().flatten().is_some_and(|effects| effects.in_place) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Adds the topics of a policy to a plan, and a warning for each thing that it would break. `after` has the policy.
     pub(super) async fn add_effects(&self, caller: &Caller, policy: &Policy, after: &Image, plan: &mut Plan) {
         plan.policies.push(self.reach_of(caller, policy, after));
@@ -59,6 +47,7 @@ impl FileService {
         let matching = after.topics().filter(|topic| policy.matches(&topic.name) && is_visible(topic));
         let (views, topics): (Vec<&Topic>, Vec<&Topic>) =
             matching.map(AsRef::as_ref).partition(|topic| topic.view_of.is_some());
+        let moves_fields = self.may_move_fields(policy).await;
         let mut warn = |among: &[&Topic], is_affected: &dyn Fn(&Topic) -> bool, consequence: &'static str| {
             let names = Vec::from_iter(among.iter().filter(|topic| is_affected(topic)).map(|topic| topic.name.clone()));
             if !names.is_empty() {
@@ -83,6 +72,21 @@ impl FileService {
             &|topic| dead_letters.contains(topic.name.as_str()),
             "it also runs on the dead letters in these topics, and may reject them; `except` leaves a topic out",
         );
+        let has_later_mask = |topic: &Topic| {
+            let later = topic.policies.iter().skip_while(|other| other.name != policy.name).skip(1);
+            let mut plugins = later.flat_map(|other| &other.attachments).chain(&topic.attachments);
+            plugins.any(|plugin| is_known_to_hide(plugin, None))
+        };
+        if moves_fields {
+            warn(&topics, &has_later_mask, "it may move fields, which a later mask then misses in these topics");
+        }
+        if policy.dead_letters().next().is_some() {
+            warn(
+                &topics,
+                &has_later_mask,
+                "its dead letters have in clear text what a later mask hides in these topics",
+            );
+        }
         let schemas = |topic: &Topic| TopicSchemas::of(&topic.name, &topic.config);
         if policy.attachments.first().is_some_and(|first| first.has(Property::ReadsJson)) {
             let has_bytes = |topic: &Topic| {
@@ -101,12 +105,9 @@ impl FileService {
             "these mirror topics stop at a record that it rejects, and no longer equal their originals if it changes one",
         );
 
-        // The checks of schemas know only a topic's own plugins, so they get those of the policies as such.
         let typed = Vec::from_iter(topics.iter().copied().filter(|topic| schemas(topic).is_typed()));
         for topic in typed.iter().take(MAX_TYPED) {
-            let attachments = produce_stage(&topic.policies, &topic.attachments);
-            let (tried, _) = after.apply(after.index() + 1, &Command::SetAttachments { topic: topic.id, attachments });
-            if let Some(reason) = self.schemas.first_refusal(&tried, &topic.name).await {
+            if let Some(reason) = self.schemas.first_refusal(after, &topic.name).await {
                 plan.warnings.push(message!(
                     "policy {}: it does not fit the schema of {}: {reason}",
                     policy.name,

@@ -146,9 +146,10 @@ impl<'a> Search<'a> {
             }
         }
         // A dead letter of the produce stage is the record of the producer. A mask with the same dead-letter topic accepts that.
-        let steps = inline_steps(topic, Stage::Produce);
+        // Behind a policy, a plugin rejects its records instead.
+        let steps = Vec::from_iter(topic.attachments.iter().filter(|step| step.stage == Stage::Produce));
         for (at, &step) in steps.iter().enumerate() {
-            let Some(letters) = step.dead_letters().filter(|_| topic.attachments.contains(step)) else { continue };
+            let Some(letters) = step.dead_letters() else { continue };
             for &earlier in steps.get(..at).unwrap_or_default() {
                 if earlier.dead_letters() != Some(letters) && Step::of(self.store, topic, earlier).await.hides() {
                     let reason = message!(

@@ -20,8 +20,11 @@ pub fn guard_names(file: &mut TopicFile, sources: &[&str], files: &[TopicFile], 
         let plugins = other.plugins.iter().filter(|plugin| is_own || is_source && plugin.stage == Stage::Produce);
         configs.extend(plugins.filter(|plugin| !plugin.has(Property::KeepsValues)).map(|plugin| &plugin.config.value));
     }
-    for topic in sources.iter().filter_map(|name| image.topic(name)) {
-        let plugins = topic.produce_plugins();
+    for name in sources {
+        // A topic that is still to be created gets its policies then.
+        let policies = image.policies().filter(|policy| image.topic(name).is_none() && policy.matches(name));
+        let present = image.topic(name).into_iter().flat_map(|topic| topic.produce_plugins());
+        let plugins = present.chain(policies.flat_map(|policy| &policy.attachments));
         configs.extend(plugins.filter(|plugin| !plugin.has(Property::KeepsValues)).map(|plugin| &plugin.config));
     }
 

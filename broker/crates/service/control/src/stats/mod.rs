@@ -21,7 +21,7 @@ pub use accounts::{AccountScope, Accounts, PartitionAccount, SinkPositions};
 pub use cache::Cache;
 pub use groups::{GroupStats, has_all_partitions_waiting, other_partitions, owner_of_group, step_of_group};
 pub use passed::{PassedCounter, PassedRecords};
-pub use plugins::{halts, usage_of};
+pub use plugins::{halts, usage_of, usage_with_policies};
 pub use readers::{has_letters_of_connector, kind_of};
 pub use transactions::{HANGING, Transactions};
 

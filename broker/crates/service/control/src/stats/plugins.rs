@@ -16,12 +16,21 @@ pub fn usage_of<'a>(
     position: usize,
     mut of_topic: impl Iterator<Item = &'a PluginUsage>,
 ) -> Option<&'a PluginUsage> {
-    let Some(Attachment { plugin, stage, .. }) = topic.attachments.get(position) else {
-        let step = position + 1 - topic.attachments.len();
-        return of_topic.find(|it| it.stage == QUERY_STAGE && it.attachment as usize == step);
-    };
-    let so_far = topic.policy_plugins().chain(topic.attachments.iter().take(position + 1));
-    let nth = so_far.filter(|it| it.plugin == *plugin && it.stage == *stage).count();
+    if let Some(step) = position.checked_sub(topic.attachments.len()) {
+        return of_topic.find(|it| it.stage == QUERY_STAGE && it.attachment as usize == step + 1);
+    }
+    usage_with_policies(topic, topic.policy_plugins().count() + position, of_topic)
+}
+
+/// Like [`usage_of`], for a position among the plugins of the topic's policies and then its attachments.
+pub fn usage_with_policies<'a>(
+    topic: &Topic,
+    position: usize,
+    mut of_topic: impl Iterator<Item = &'a PluginUsage>,
+) -> Option<&'a PluginUsage> {
+    let all = || topic.policy_plugins().chain(&topic.attachments);
+    let Attachment { plugin, stage, .. } = all().nth(position)?;
+    let nth = all().take(position + 1).filter(|it| it.plugin == *plugin && it.stage == *stage).count();
     let plugin = plugin.to_string();
     of_topic.find(|it| it.plugin == plugin && it.stage == stage.name() && it.attachment as usize == nth)
 }

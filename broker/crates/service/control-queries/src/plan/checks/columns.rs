@@ -236,6 +236,7 @@ pub(super) fn has_same_query(before: &Image, after: &Image, topic: &Topic) -> bo
         (old, new) => old.is_none() && new.is_none(),
     };
     topic.attachments.is_empty()
+        && topic.policies.is_empty()
         && topic.query().is_none_or(|query| is_same(&topic.name) && query.sources().into_iter().all(is_same))
 }
 

@@ -110,8 +110,16 @@ impl SchemaChecks {
                 let reason = self.reason_against_plain(&planned, topic).await;
                 let mut problems = Vec::from_iter(reason.map(|reason| wanted.file.name.place.problem(reason)));
                 plan.warnings.extend(self.warning_about_formats(&planned, topic, wanted).await);
-                for (at, plugin) in wanted.file.plugins.iter().enumerate() {
-                    let findings = self.findings(&planned, topic, at).await;
+                let merged = topic.with_policy_plugins();
+                // The file cannot change a policy, so what is wrong with one does not make it invalid.
+                for (at, policy) in Vec::from_iter(topic.policies_of_plugins().enumerate()) {
+                    let Findings { refusals, refusal_of_tags, conflicts, warnings } =
+                        self.findings(&planned, &merged, at).await;
+                    let all = refusals.into_iter().chain(refusal_of_tags).chain(conflicts).chain(warnings);
+                    plan.warnings.extend(all.map(|reason| message!("policy {}: {reason}", policy.name)));
+                }
+                for (at, plugin) in (topic.policy_plugins().count()..).zip(&wanted.file.plugins) {
+                    let findings = self.findings(&planned, &merged, at).await;
                     plan.warnings.extend(findings.conflicts.into_iter().chain(findings.warnings));
                     problems.extend(findings.refusals.into_iter().map(|reason| plugin.config.place.problem(reason)));
                     problems.extend(findings.refusal_of_tags.map(|reason| plugin.place_of_key("tags").problem(reason)));
@@ -122,12 +130,13 @@ impl SchemaChecks {
         })
     }
 
-    /// Returns a reason for which [`Self::check_types`] would refuse the plugins that the file of a topic has in an image.
+    /// Returns a reason for which the plugins of a topic, or those of its policies, do not fit the schemas in an image.
     pub fn first_refusal<'a>(&'a self, image: &'a Image, file: &'a str) -> BoxFuture<'a, Option<Message>> {
         Box::pin(async move {
             for topic in Vec::from_iter(image.topics_of_file(file)) {
+                let topic = topic.with_policy_plugins();
                 for at in 0..topic.attachments.len() {
-                    let Findings { refusals, refusal_of_tags, .. } = self.findings(image, topic, at).await;
+                    let Findings { refusals, refusal_of_tags, .. } = self.findings(image, &topic, at).await;
                     if let Some(reason) = refusals.into_iter().chain(refusal_of_tags).next() {
                         return Some(reason);
                     }

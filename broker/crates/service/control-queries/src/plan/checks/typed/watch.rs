@@ -69,6 +69,7 @@ impl Inputs {
     fn is_same(&self, other: &Self) -> bool {
         let is_same = |one: &Topic, other: &Topic| {
             (&one.name, &one.config, &one.attachments) == (&other.name, &other.config, &other.attachments)
+                && one.policies == other.policies
                 && one.query() == other.query()
         };
         self.0.len() == other.0.len()
@@ -76,7 +77,10 @@ impl Inputs {
     }
 
     fn with_plugins(&self) -> impl Iterator<Item = &Topic> {
-        self.0.iter().map(|(topic, _)| &**topic).filter(|topic| topic.plugins().next().is_some())
+        self.0
+            .iter()
+            .map(|(topic, _)| &**topic)
+            .filter(|topic| topic.plugins().next().is_some() || !topic.policies.is_empty())
     }
 }
 
@@ -107,7 +111,7 @@ impl SchemaChecks {
                         listed.insert(subject, slot);
                     }
                     let has_outside = inputs.0.iter().any(|(topic, _)| {
-                        !(topic.attachments.is_empty() && topic.feeds.is_empty())
+                        !(topic.attachments.is_empty() && topic.feeds.is_empty() && topic.policies.is_empty())
                             && self.is_outside(image.source(topic))
                     });
                     due = (has_outside || is_incomplete).then(|| tokio::time::Instant::now() + OUTSIDE);
@@ -156,8 +160,9 @@ impl SchemaChecks {
             if sound.is_some_and(|sound| has_same_query(sound, image, topic)) {
                 continue;
             }
-            for (at, attachment) in topic.attachments.iter().enumerate() {
-                let findings = self.findings(image, topic, at).await;
+            let merged = topic.with_policy_plugins();
+            for (at, attachment) in merged.attachments.iter().enumerate() {
+                let findings = self.findings(image, &merged, at).await;
                 let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
                 for cause in findings.refusals.into_iter().chain(findings.refusal_of_tags).chain(findings.conflicts) {
                     let subject = ProblemSubject::plugin(millrace_metadata::topic_of_file(&topic.name), name);
