@@ -144,7 +144,7 @@ impl TopicStage {
     pub(super) fn repeat_failed_start(&self) {
         let has_failed =
             lock(&self.started).as_ref().is_some_and(|(_, started)| matches!(started.peek(), Some(Err(_))));
-        if has_failed {
+        if has_failed && self.objection().is_none() {
             drop(tokio::spawn(self.started()));
         }
     }

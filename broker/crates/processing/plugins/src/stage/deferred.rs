@@ -7,7 +7,7 @@ use super::TopicStage;
 use crate::{Plugins, PluginsInner};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use millrace_metadata::{Attachment, Stage, Topic};
+use millrace_metadata::{Attachment, Property, Stage, Topic};
 use millrace_model::{Batch, TopicId, lock};
 use millrace_partition::{BatchStage, StageContext, StageOutcome};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -81,7 +81,7 @@ impl Activity {
 pub(crate) struct DeferredStage {
     plugins: Plugins,
     topic: TopicId,
-    is_compacted: bool,
+    keeps_pipeline: bool,
     attachments: Arc<[Attachment]>,
     stage: OnceLock<Arc<TopicStage>>,
 }
@@ -89,6 +89,10 @@ pub(crate) struct DeferredStage {
 /// Returns true if all plugins at the produce stage of a topic are those of policies.
 pub(crate) fn is_deferred(topic: &Topic) -> bool {
     !topic.policies.is_empty() && topic.attachments.iter().all(|attachment| attachment.stage != Stage::Produce)
+}
+
+fn is_mask(attachment: &Attachment) -> bool {
+    attachment.has(Property::KeepsTypes)
 }
 
 impl DeferredStage {
@@ -101,8 +105,11 @@ impl DeferredStage {
     ) -> Self {
         let attachments = plugins.0.deferred.share(attachments);
         let stage = present.map(OnceLock::from).unwrap_or_default();
-        let is_compacted = topic.has_policy("compact") == Some(true);
-        Self { plugins, topic: topic.id, is_compacted, attachments, stage }
+        let has_tombstones = topic.has_policy("compact") == Some(true) && attachments.iter().any(is_mask);
+        // A running plugin outlasts an outage of the hook that has its secrets.
+        let has_secrets = attachments.iter().any(|attachment| !crate::hooks::references_of(attachment).is_empty());
+        let keeps_pipeline = has_tombstones || has_secrets;
+        Self { plugins, topic: topic.id, keeps_pipeline, attachments, stage }
     }
 }
 
@@ -112,16 +119,12 @@ impl BatchStage for DeferredStage {
         let create = || self.plugins.shared_stage(self.topic, &context.topic, Stage::Produce, attachments());
         let stage = self.stage.get_or_init(create);
         let plugins = &self.plugins.0;
-        if self.is_compacted || lock(&stage.activity).note(plugins.second(), &plugins.deferred.quiet_places) {
+        if self.keeps_pipeline || lock(&stage.activity).note(plugins.second(), &plugins.deferred.quiet_places) {
             return stage.run(batch, context);
         }
         let running = stage.run(batch, context);
         let stage = Arc::downgrade(stage);
-        let end = move |outcome: &StageOutcome| {
-            // A start that has failed must not be repeated at once.
-            let is_accepted = matches!(outcome, StageOutcome::Unchanged | StageOutcome::Replaced(_));
-            stage.upgrade().filter(|_| is_accepted).inspect(|stage| stage.end_pipeline());
-        };
+        let end = move |_: &StageOutcome| stage.upgrade().into_iter().for_each(|stage| stage.end_pipeline());
         running.inspect(end).boxed()
     }
 
@@ -137,7 +140,11 @@ impl BatchStage for DeferredStage {
 impl TopicStage {
     /// Frees the pipeline once its batches are done. The next batch starts it again.
     fn end_pipeline(&self) {
-        if self.states.iter().any(|state| state.metrics.refused.get() > 0) {
+        let mut plugins = self.attachments.iter().zip(&self.states);
+        let has_refused_keys = plugins.any(|(plugin, state)| is_mask(plugin) && state.metrics.refused.get() > 0);
+        // A start that has failed is repeated until its problem ends.
+        let runs = lock(&self.started).as_ref().is_none_or(|(_, started)| matches!(started.peek(), Some(Ok(_))));
+        if has_refused_keys || !runs {
             return;
         }
         let pipeline = lock(&self.started).take();

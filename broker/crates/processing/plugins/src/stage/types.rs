@@ -28,9 +28,9 @@ struct KnownTyping {
 }
 
 impl StageTypes {
-    pub fn new(problems: &Problems, topic: &str, stage: Stage, attachments: &[Attachment]) -> Self {
+    pub fn new(problems: &Problems, topic: &str, stage: Stage, attachments: &Arc<[Attachment]>) -> Self {
         let typing = Typing::in_image(&Image::default(), topic, stage, attachments);
-        let problems = Arc::new(TypingProblems::new(problems, topic, attachments, typing.uses_tags()));
+        let problems = Arc::new(TypingProblems::new(problems, topic, attachments));
         Self { known: KnownTyping { typing: Some(typing), index: 0, since: 0, schemas: (0, 0) }.into(), problems }
     }
 

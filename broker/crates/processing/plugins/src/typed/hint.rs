@@ -6,6 +6,7 @@ use millrace_model::record::{RecordView, Records};
 use millrace_model::{Message, ProblemSubject, message};
 use millrace_problems::{Code, Problems, Slot};
 use millrace_schema::{Part, SchemaId, wire};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The time for which the problem stays after the last such batch.
@@ -31,26 +32,30 @@ pub(crate) fn with_hint(record: &[u8], reason: Message) -> Message {
 /// The problems of a pipeline with its schemas. They end with it.
 #[derive(Debug)]
 pub(crate) struct TypingProblems {
-    /// The name of the first plugin, and its problem with the format.
-    format: Option<(String, Slot)>,
-    untagged: Option<Slot>,
+    problems: Problems,
+    topic: Arc<str>,
+    attachments: Arc<[Attachment]>,
+    // Most of the many topics of a policy never need these.
+    format: OnceLock<Box<Slot>>,
+    untagged: OnceLock<Box<Slot>>,
 }
 
 impl TypingProblems {
-    pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment], uses_tags: bool) -> Self {
-        let plugin = attachments.first().map(|first| first.plugin.name.clone());
-        let file = millrace_metadata::topic_of_file(topic);
-        let slot = |plugin: &str| problems.slot(Code::FormatNotSet, ProblemSubject::plugin(file, plugin));
+    pub fn new(problems: &Problems, topic: &str, attachments: &Arc<[Attachment]>) -> Self {
+        let attachments = Arc::clone(attachments);
         Self {
-            format: plugin.map(|plugin| (plugin.clone(), slot(&plugin))),
-            untagged: uses_tags.then(|| problems.slot(Code::FieldNotFound, ProblemSubject::topic(topic))),
+            problems: problems.clone(),
+            topic: topic.into(),
+            attachments,
+            format: OnceLock::new(),
+            untagged: OnceLock::new(),
         }
     }
 
     /// Looks at the first record of a batch whose topic does not say what its values are. The caller has checked
     /// that the first plugin reads JSON.
     pub fn observe(&self, records: &[u8]) {
-        if let Some((plugin, slot)) = &self.format
+        if let Some(plugin) = self.attachments.first().map(|first| &first.plugin.name)
             && let Some(looks) = looks(records)
         {
             let next = message!(
@@ -58,6 +63,8 @@ impl TypingProblems {
                  instead",
                 setting = Message::from(SETTING)
             );
+            let subject = || ProblemSubject::plugin(millrace_metadata::topic_of_file(&self.topic), plugin);
+            let slot = self.format.get_or_init(|| self.problems.slot(Code::FormatNotSet, subject()).into());
             slot.report_for(
                 LISTED,
                 message!("the plugin {plugin} expects JSON, but received a value that {looks}"),
@@ -74,11 +81,12 @@ impl TypingProblems {
         );
         let next = "register a schema version with the plugin's `tags` in the outside schema registry, or list the \
             paths of the fields under `fields` in the plugin's config";
-        self.untagged.iter().for_each(|slot| slot.report_for(LISTED, cause.clone(), next));
+        let new = || self.problems.slot(Code::FieldNotFound, ProblemSubject::topic(&self.topic)).into();
+        self.untagged.get_or_init(new).report_for(LISTED, cause, next);
     }
 
     /// Removes the problem of the format, because the topic has said what its values are.
     pub fn clear(&self) {
-        self.format.iter().for_each(|(_, slot)| slot.clear());
+        self.format.get().into_iter().for_each(|slot| slot.clear());
     }
 }
