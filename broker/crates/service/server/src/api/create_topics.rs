@@ -44,7 +44,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
     };
     let mut decided: Vec<_> =
         first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(|it| (it.0, decide(it))).collect();
-    let _turn = cx.admission_turn().await;
+    let turn = cx.admission_turn().await;
     let mut planned = context.cluster.image();
     for (_, outcome) in &mut decided {
         let Ok(new) = outcome else { continue };
@@ -54,7 +54,7 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
         }
     }
     let topics = decided.iter().filter_map(|(_, new)| new.as_ref().ok().cloned()).collect();
-    let mut outcomes = create(context, topics, request.validate_only).await.into_iter();
+    let mut outcomes = create(context, topics, request.validate_only, turn).await.into_iter();
     let results = decided.into_iter().map(|(topic, new)| {
         let nothing = || Err((ErrorCode::InvalidRequest, "The topic was not created.".into()));
         // The checks before the command name only the requested topic.
@@ -154,6 +154,7 @@ async fn create(
     context: &Arc<Context>,
     topics: Vec<NewTopic>,
     validate_only: bool,
+    turn: Option<tokio::sync::OwnedMutexGuard<()>>,
 ) -> Vec<Result<CreatedTopic, (ErrorCode, Message)>> {
     if topics.is_empty() {
         return Vec::new();
@@ -166,6 +167,7 @@ async fn create(
     } else {
         context.cluster.propose(command).await.map_err(|error| (errors::propose(&error), Message::of(&error)))
     };
+    drop(turn);
     match response {
         Ok(Response::Created(created)) => {
             if !validate_only {

@@ -74,10 +74,16 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
     }
     let is_missing = |topic: &MetadataResponseTopic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code();
     if creates && topics.iter().any(is_missing) {
-        let turn = cx.admission_turn().await;
+        // A client repeats its request while its topics are being created.
+        let is_new = |topic: &MetadataResponseTopic| {
+            is_missing(topic)
+                && topic.name.as_ref().is_some_and(|name| !lock(&context.creating).contains(name.as_str()))
+        };
+        let mut new = Vec::from_iter(topics.iter_mut().filter(|topic| is_new(topic)));
+        let turn = if new.is_empty() { None } else { cx.admission_turn().await };
         let mut planned = context.cluster.image();
         let mut missing = Vec::new();
-        for topic in topics.iter_mut().filter(|topic| is_missing(topic)) {
+        for topic in &mut new {
             let Some(name) = topic.name.clone() else { continue };
             let command = || Command::CreateTopics { topics: vec![default_topic(context, &name)] };
             // Coordinators create their topics with settings of their own.
@@ -221,11 +227,13 @@ fn create_missing<'a>(
     }
     let cx = cx.clone();
     let task = async move {
-        let _turn = turn;
+        let mut turn = turn;
         let context = &cx.server;
         // Between two parts, other changes of the metadata can take effect.
         for part in names.chunks(PART) {
             create(&cx, part).await;
+            // The opening of logs must not hold up the caller's other requests.
+            drop(turn.take_if(|_| part.last() == names.last()));
             let names: Vec<_> = part.iter().map(String::as_str).collect();
             context.partitions.opened(context.cluster.image().index(), &names).await;
             let mut creating = lock(&context.creating);
