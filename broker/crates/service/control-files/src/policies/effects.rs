@@ -16,6 +16,9 @@ const MAX_TYPED: usize = 100;
 
 /// Returns true if a plugin of a topic rejects the records that it should write to a dead-letter topic.
 fn loses_dead_letters(topic: &Topic) -> bool {
+    if topic.produce_plugins().all(|plugin| plugin.dead_letters().is_none()) {
+        return false;
+    }
     let stage = produce_stage(&topic.policies, &topic.attachments);
     topic.produce_plugins().zip(&stage).any(|(stated, running)| stated.on_fault != running.on_fault)
 }
@@ -88,13 +91,14 @@ impl FileService {
             );
         }
         let schemas = |topic: &Topic| TopicSchemas::of(&topic.name, &topic.config);
+        let with_configs = Vec::from_iter(topics.iter().copied().filter(|topic| !topic.config.is_empty()));
         if policy.attachments.first().is_some_and(|first| first.has(Property::ReadsJson)) {
             let has_bytes = |topic: &Topic| {
                 let value = schemas(topic).value;
                 value.is_declared && value.format == RecordFormat::Bytes
             };
             warn(
-                &topics,
+                &with_configs,
                 &has_bytes,
                 "its plugin fails on values that are not JSON, and these topics have the format bytes",
             );
@@ -105,7 +109,7 @@ impl FileService {
             "these mirror topics stop at a record that it rejects, and no longer equal their originals if it changes one",
         );
 
-        let typed = Vec::from_iter(topics.iter().copied().filter(|topic| schemas(topic).is_typed()));
+        let typed = Vec::from_iter(with_configs.iter().copied().filter(|topic| schemas(topic).is_typed()));
         for topic in typed.iter().take(MAX_TYPED) {
             if let Some(reason) = self.schemas.first_refusal(after, &topic.name).await {
                 plan.warnings.push(message!(

@@ -44,6 +44,9 @@ pub fn check_bypasses<'a>(
     plan: &'a Plan,
 ) -> BoxFuture<'a, Result<(), Problems>> {
     Box::pin(async move {
+        if desired.is_empty() {
+            return Ok(());
+        }
         let planned = plan.applied_to(image);
         let files = BTreeSet::from_iter(desired.iter().map(|topic| topic_of_file(&topic.file.name.value)));
         let found = Search { store, image: &planned, files: &files }.all().await;

@@ -22,10 +22,11 @@ use millrace_api::{Difference, ErrorKind, Hazard, HazardKind};
 use millrace_config::builtin::Builtin;
 use millrace_control::requests::refusal;
 use millrace_control::{ControlError, PluginStore};
-use millrace_metadata::{Command, ContentHash, Delta, Image, Topic, topic_of_file};
+use millrace_metadata::{Change, Command, ContentHash, Delta, Image, Topic, topic_of_file};
 use millrace_model::{Message, message};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Where a change comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,14 +119,19 @@ impl Hazards<'_> {
     }
 }
 
-/// Returns the topics that exist before and after a change of themselves or of one of their internal topics.
-fn changed_files(before: &Image, after: &Image) -> BTreeSet<String> {
+/// Returns the changes of topics, without those of their policies. A policy has hazards of its own, and can reach thousands.
+fn changed_topics(before: &Image, after: &Image) -> Vec<Change<Arc<Topic>>> {
     let mut changes = Delta::between(before, after).topics;
-    // A policy has hazards of its own, and can reach thousands of topics.
     changes.retain(|change| {
         let Some((old, new)) = change.before().zip(change.after()) else { return true };
         **old != Topic { policies: old.policies.clone(), policy_generation: old.policy_generation, ..Topic::clone(new) }
     });
+    changes
+}
+
+/// Returns the topics that exist before and after a change of themselves or of one of their internal topics.
+fn changed_files(before: &Image, after: &Image) -> BTreeSet<String> {
+    let changes = changed_topics(before, after);
     let names = changes.iter().filter_map(|change| change.after().or(change.before()));
     let files = names.map(|topic| topic_of_file(&topic.name));
     files.filter(|file| before.topic(file).is_some() && after.topic(file).is_some()).map(str::to_owned).collect()

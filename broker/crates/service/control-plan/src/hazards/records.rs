@@ -8,7 +8,7 @@ use millrace_api::{Hazard, HazardKind};
 use millrace_config::kafka_keys::{Derivation, TopicSettings, has_deadline_upstream, is_in_pipeline};
 use millrace_config::units::{exact_bytes, exact_period};
 use millrace_control::stats::count;
-use millrace_metadata::{Change, Delta, HOLD_RETENTION, Image, Topic};
+use millrace_metadata::{Change, HOLD_RETENTION, Image, Topic};
 use millrace_model::{Message, message};
 use std::collections::BTreeSet;
 use tokio::time::{Instant, timeout_at};
@@ -47,7 +47,7 @@ pub(super) async fn deleted(deletions: &Deletions<'_>, after: &Image) -> Vec<Haz
 /// keeps them.
 pub(super) async fn of_ended_pipelines(deletions: &Deletions<'_>, after: &Image) -> Vec<Hazard> {
     let before = deletions.image;
-    let changes = Delta::between(before, after).topics;
+    let changes = super::changed_topics(before, after);
     let mut names = BTreeSet::new();
     for changed in changes.iter().filter_map(Change::before) {
         names.insert(&changed.name);
