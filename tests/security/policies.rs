@@ -73,6 +73,8 @@ fn a_user_neither_undoes_nor_overhears_the_policy_of_another_and_gets_no_veto() 
         let sees = |user| site.get(user, &path).to_string().contains("ada@");
         assert_eq!(["alice", "bob"].map(sees), [false, true], "{report}");
     }
+    site.ok("bob", "DELETE /v1/policies/team", &Value::Null);
+    assert!(!site.get("alice", "/v1/topics/customers.eu/logs").to_string().contains("ada@"));
 }
 
 #[test]

@@ -81,8 +81,7 @@ impl FileService {
             self.check_plugins_of(&file, &policy).await?;
             add_change(plan, image, &name, Some(&policy));
             let after = try_plan(plan, image, &file.name.place)?;
-            let writers = Vec::from_iter(after.topics().map(AsRef::as_ref));
-            self.check_second_pass(&policy, &writers, &file.name.place, plan).await?;
+            self.check_dead_letters_of_policy(&policy, &after, &file.name.place, plan).await?;
             self.add_effects(caller, &policy, &after, plan).await;
         }
         Ok(())
@@ -119,8 +118,9 @@ impl FileService {
         let old = image.policy(name).map(|stored| &*stored.policy);
         let is_administrator = self.is_administrator(caller);
         let mut rights = rights::of_policy(image, is_administrator, old, new);
-        // It could rename the fields that the later policy hides.
-        if let Some(new) = new.filter(|new| new.changes_records && !is_administrator) {
+        // It could rename the fields that the later policy hides, or keep them in its dead letters.
+        let can_expose = |new: &&Policy| new.changes_records || new.dead_letters().next().is_some();
+        if let Some(new) = new.filter(can_expose).filter(|_| !is_administrator) {
             let is_later = |other: &Policy| other.name != name && other.rank() > (true, new.order, name);
             let later =
                 image.policies().filter(|other| is_later(other) && new.topics.iter().any(|topic| other.matches(topic)));
@@ -307,6 +307,9 @@ impl FileService {
         for attachment in &policy.attachments {
             self.store.check(&subject_of(&policy), attachment).await.map_err(|error| refuse(Message::of(&error)))?;
         }
+        let nowhere = FileLocation::file("");
+        let checked = self.check_dead_letters_of_policy(&policy, &after, &nowhere, &mut plan).await;
+        checked.map_err(|problems| refuse(Message::join(problems.iter().map(|problem| &problem.reason), "; ")))?;
         self.add_effects(caller, &policy, &after, &mut plan).await;
         self.add_hazards(caller, &image, &mut plan).await;
         let version = plan.version(&image);

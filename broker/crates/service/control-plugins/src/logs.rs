@@ -7,7 +7,6 @@ use millrace_control::logs::read_log;
 use millrace_control::{ControlError, required};
 use millrace_metadata::Topic;
 use millrace_model::{IntoOrdered as _, message};
-use std::collections::BTreeMap;
 
 impl PluginService {
     /// Returns the last lines that the plugins of a topic have logged.
@@ -25,21 +24,23 @@ impl PluginService {
         let topic = self.metadata.topic(topic)?;
         self.guard.authorizer().audit_read_of(&self.metadata.image(), caller, ("logs", &topic.name), place);
         let mut answer = read_log(required(&self.io)?, &topic.name, query).await?;
-        let withheld = self.withheld_plugins(caller, &topic);
-        answer.lines.retain(|line| {
-            !line.get("plugin").and_then(|plugin| plugin.as_str()).is_some_and(|plugin| withheld.contains_key(plugin))
-        });
+        let is_withheld = self.withholding(caller, &topic);
+        answer.lines.retain(|line| !line.get("plugin").and_then(|plugin| plugin.as_str()).is_some_and(&is_withheld));
         Ok(answer)
     }
 
-    /// Returns the plugins of policies whose words the caller may not see, each with its policy. They get the records before these are masked.
-    fn withheld_plugins<'a>(&self, caller: &Caller, topic: &'a Topic) -> BTreeMap<String, &'a str> {
+    /// Returns a function that is true for a plugin whose words the caller may not see. Those of policies get the records before any mask.
+    /// A plugin that is no longer attached may have belonged to one, if the topic has ever had one.
+    fn withholding<'a>(&self, caller: &Caller, topic: &'a Topic) -> impl Fn(&str) -> bool + use<'a> {
         let may_alter = |resource| self.guard.may(caller, Operation::Alter, resource);
-        let all = topic.policy_plugins().zip(topic.policies_of_plugins());
-        let withheld = all.filter(|(_, policy)| {
-            !may_alter(Resource::CLUSTER) && (policy.owner().is_none() || !may_alter(Resource::policy(&policy.name)))
-        });
-        withheld.map(|(attachment, policy)| (attachment.plugin.to_string(), policy.name.as_str())).into_map()
+        let is_open = topic.policy_generation == 0 && topic.policies.is_empty() || may_alter(Resource::CLUSTER);
+        let mut is_shown = topic.plugins().map(|own| (own.plugin.to_string(), true)).into_map();
+        for (attachment, policy) in topic.policy_plugins().zip(topic.policies_of_plugins()) {
+            let may_change = policy.owner().is_some() && may_alter(Resource::policy(&policy.name));
+            *is_shown.entry(attachment.plugin.to_string()).or_insert(true) &= may_change;
+        }
+        let is_step = move |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());
+        move |plugin| !(is_open || is_step(plugin) || is_shown.get(plugin) == Some(&true))
     }
 
     /// Samples the plugins of a topic's file on all brokers. Those on internal topics whose reports the caller may not see are left out.
@@ -78,14 +79,13 @@ impl PluginService {
         // The offset of a step is not one of this topic. Its reason names the record of the source.
         let is_step = |name: &str| topic.query().is_some_and(|query| query.task_of(name).is_some());
         answer.refusals.iter_mut().filter(|refusal| is_step(&refusal.plugin)).for_each(|refusal| refusal.offset = None);
+        let is_withheld = self.withholding(caller, &topic);
+        for refusal in answer.refusals.iter_mut().filter(|refusal| is_withheld(&refusal.plugin)) {
+            refusal.reason = message!("only the producer and those who may change the topic's policies see the reason");
+            refusal.stack.clear();
+        }
         self.add_refusals_of_copies(caller, &topic.name, &mut answer).await;
-        let withheld = self.withheld_plugins(caller, &topic);
         for refusal in &mut answer.refusals {
-            if let Some(policy) = withheld.get(&refusal.plugin) {
-                refusal.reason =
-                    message!("only its producer and those who may change the policy {policy} see the reason");
-                refusal.stack.clear();
-            }
             refusal.origin.take_if(|origin| !self.guard.may_topic(caller, Operation::Describe, &origin.topic));
         }
         Ok(answer)

@@ -21,6 +21,14 @@ fn is_repeatable(action: &Action, config: &str) -> bool {
     }
 }
 
+fn damage(policy: &Policy, writer: &Message, target: &str) -> Message {
+    message!(
+        "the policy {} could drop the dead letters of {writer} in {target}, or change them so that a redrive gives wrong \
+         results; choose a dead-letter-topic that it does not match, or add that topic to its `except`",
+        policy.name
+    )
+}
+
 impl FileService {
     /// Returns true if a policy is known to keep each record that it accepts, and to change it no further in a second pass.
     async fn can_repeat(&self, policy: &Policy) -> bool {
@@ -40,7 +48,7 @@ impl FileService {
     }
 
     /// Refuses the dead-letter topics of these topics that a policy would damage, and warns of outputs whose records pass it twice.
-    pub(super) async fn check_second_pass(
+    async fn check_second_pass(
         &self,
         policy: &Policy,
         writers: &[&Topic],
@@ -53,12 +61,8 @@ impl FileService {
         for writer in writers {
             let file = topic_of_file(&writer.name);
             let dead_letters = writer.plugins().filter_map(Attachment::dead_letters);
-            refusals.extend(dead_letters.filter(|target| policy.matches(target)).map(|target| {
-                place.problem(message!(
-                    "the policy {name} could drop the dead letters of {file} in {target}, or change them so that a redrive \
-                     gives wrong results; choose a dead-letter-topic that it does not match, or add that topic to its `except`"
-                ))
-            }));
+            let reached = dead_letters.filter(|target| policy.matches(target));
+            refusals.extend(reached.map(|target| place.problem(damage(policy, &message!("{file}"), target))));
             let outputs = writer.attachments.iter().flat_map(|plugin| &plugin.outputs);
             let twice =
                 outputs.filter(|output| policy.changes_records && policy.matches(file) && policy.matches(output));
@@ -71,6 +75,27 @@ impl FileService {
         }
         plan.warnings.append(&mut warnings);
         Problems::check(refusals)
+    }
+
+    /// Checks a new version of a policy against all topics and policies of the metadata that has it.
+    pub(super) async fn check_dead_letters_of_policy(
+        &self,
+        policy: &Policy,
+        after: &Image,
+        place: &FileLocation,
+        plan: &mut Plan,
+    ) -> Result<(), Problems> {
+        for (writer, reached) in
+            Vec::from_iter(after.policies().flat_map(|other| [(&**other, policy), (policy, other)]))
+        {
+            if let Some(target) = writer.dead_letters().find(|target| reached.matches(target))
+                && !self.can_repeat(reached).await
+            {
+                return Err(place.problem(damage(reached, &message!("the policy {}", writer.name), target)).into());
+            }
+        }
+        let writers = Vec::from_iter(after.topics().map(AsRef::as_ref));
+        self.check_second_pass(policy, &writers, place, plan).await
     }
 
     /// Checks the dead letters of topic files against the policies that the plan leaves as they are.
