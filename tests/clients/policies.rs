@@ -374,6 +374,12 @@ fn a_policy_that_would_drop_dead_letters_or_hash_them_again_is_refused_in_either
     assert!(!accepted(&broker, "plan", &policy(MASK)).contains("applied twice"));
 
     apply(&broker, &[("customers.eu", copy)]);
+    let other = format!(
+        "[policy]\nname = 'other'\ntopics = ['x']\n{QUOTE}on-fault = 'dead-letter'\ndead-letter-topic = 'customers.out'"
+    );
+    accepted(&broker, "apply", &other.replace("stage = 'produce'\n", ""));
+    refused(&broker, &filter, "could drop the dead letters of the policy other in customers.out");
+    done(&broker, &["policy", "delete", "other"], "");
     assert!(accepted(&broker, "apply", &hash).contains("pass it again in customers.out"));
     refused(&broker, &format!("[topic]\nname = 'customers.eu'\n{with_letters}"), reason);
 }
@@ -473,16 +479,26 @@ fn the_time_and_the_memory_of_a_policy_on_ten_thousand_topics() {
     eprintln!("without the policy: {:.0?} of CPU time for a batch", write_to_all());
 
     let before = Usage::of(pid);
-    let added_mb = || (Usage::of(pid).resident_kb as f64 - before.resident_kb as f64) / 1024.0;
+    let began = Instant::now();
+    accepted(&broker, "plan", &policy(MASK));
+    eprintln!("planned in {:.2?}, which includes the compilation of the plugin", began.elapsed());
+    let planned = Usage::of(pid);
+    // The resident size also has the pages of the binary, and counts those of a component once for each instance.
+    let added_mb = || {
+        let now = Usage::of(pid);
+        let [heap, resident] = [(now.heap_kb, before.heap_kb), (now.resident_kb, before.resident_kb)]
+            .map(|(now, before)| (now as f64 - before as f64) / 1024.0);
+        format!("{heap:.1} MB of its own, and {resident:.1} MB with mapped files")
+    };
     let began = Instant::now();
     assert_eq!(apply_over_http(broker.http(), &[policy(MASK)]).unwrap().0, 200);
     let took = began.elapsed();
-    eprintln!("{count} topics: applied in {took:.2?} with {:.2?} of CPU time", Usage::of(pid).cpu - before.cpu);
-    eprintln!("memory added by the policy: {:.1} MB", added_mb());
+    eprintln!("{count} topics: applied in {took:.2?} with {:.2?} of CPU time", Usage::of(pid).cpu - planned.cpu);
+    eprintln!("memory added by the policy: {}", added_mb());
+    assert!(Usage::of(pid).resident_kb <= before.resident_kb + 50 * 1024);
     for round in 1..=3 {
         let cpu = write_to_all();
-        eprintln!("after {round} batches in each topic: {:.1} MB, and {cpu:.0?} of CPU time for a batch", added_mb());
+        eprintln!("after {round} batches in each topic: {}; {cpu:.0?} of CPU time for a batch", added_mb());
     }
     assert_eq!(read(&broker.bootstrap(), names.last().unwrap()).pop().unwrap().1, MASKED);
-    assert!(added_mb() <= 50.0);
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{CreateAclsRequest, CreateTopicsRequest, FetchRequest, ProduceRequest, TopicName};
@@ -20,8 +20,8 @@ use millrace_tests::patience;
 use millrace_tests::rights::{ADMIN, Guarded, acl};
 
 const TOPIC: &str = "team-1234-orders";
-const SLICES: usize = 100;
-const REQUESTS_PER_SLICE: usize = 1000;
+const SLICES: usize = 300;
+const REQUESTS_PER_SLICE: usize = 100;
 
 /// Returns 10,000 ACLs. The client has its rights by a prefix, and shares its topic with 999 other users.
 fn acls() -> Vec<AclCreation> {
@@ -54,6 +54,9 @@ fn start(config: &str, acls: Vec<AclCreation>) -> (Node, Guarded) {
     let node = Node::with(&format!("listen = \"127.0.0.1:<kafka>\"\n[config]\n{config}"));
     let mut broker = Guarded::at(node.port("kafka"));
     let topic = CreatableTopic::default().with_name(TopicName(TOPIC.into())).with_num_partitions(1);
+    // The records are old, and the benchmark outlasts the first check of the retention.
+    let forever = CreatableTopicConfig::default().with_name("retention.ms".into()).with_value(Some("-1".into()));
+    let topic = topic.with_configs(vec![forever]);
     let create = CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(1)]);
     assert_eq!(broker.administer(7, &create.with_timeout_ms(30_000)).topics[0].error_code, 0);
     let created = broker.administer(3, &CreateAclsRequest::default().with_creations(acls));

@@ -1,11 +1,17 @@
 //! The plugin `rego`, with the questions that a broker asks.
 
-use millrace_protocol::messages::InitProducerIdRequest;
+use std::time::Instant;
+
+use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
+use millrace_protocol::messages::{InitProducerIdRequest, MetadataRequest, TopicName};
+use millrace_tests::cluster::Usage;
+use millrace_tests::extent;
 use serde_json::{Value, json};
 
 use super::{client_of, create_topic, example_of, site_with};
 use crate::site::files;
 
+const UNKNOWN_TOPIC: i16 = 3;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 #[test]
@@ -31,4 +37,30 @@ fn the_policy_of_the_page_decides_on_both_ports() {
         [write, read]
     });
     assert_eq!(rights, [[200, 200], [403, 200], [403, 403]]);
+}
+
+#[test]
+#[ignore = "a benchmark: .ci/campaign measure rego"]
+fn the_cost_of_a_decision_that_is_not_cached() {
+    const QUESTIONS: u32 = 2000;
+    let mut site = site_with("rego");
+    site.apply("admin", &[&example_of("rego")]);
+    let mut alice = client_of(&site, "alice");
+    eprintln!("| round | not cached: time | CPU time | cached: time | CPU time |\n|--:|--:|--:|--:|--:|");
+    for round in 0..=extent::variable("MILLRACE_ROUNDS", 3_u32, 3) {
+        let topic = |number| {
+            let name = TopicName(format!("alice.{round}.{number}").into());
+            MetadataRequestTopic::default().with_name(Some(name))
+        };
+        let request = MetadataRequest::default().with_topics(Some((0..QUESTIONS).map(topic).collect()));
+        let request = request.with_allow_auto_topic_creation(false);
+        let [(time, cpu), (cached_time, cached_cpu)] = [(); 2].map(|()| {
+            let before = Usage::of(site.0.pid()).cpu;
+            let began = Instant::now();
+            let topics = alice.try_ask(12, &request).unwrap().topics;
+            assert!(topics.iter().all(|topic| topic.error_code == UNKNOWN_TOPIC));
+            (began.elapsed() / QUESTIONS, (Usage::of(site.0.pid()).cpu - before) / QUESTIONS)
+        });
+        eprintln!("| {round} | {time:.1?} | {cpu:.1?} | {cached_time:.1?} | {cached_cpu:.1?} |");
+    }
 }
