@@ -278,6 +278,8 @@ impl<M: Machine> Shards<M> {
                 self.follow_leaderships(&known).await;
             }
             self.forget_deleted(&changes);
+            // A policy changes thousands of topics, whose old versions would stay until the next change.
+            drop(changes);
             if images.changed().await.is_err() {
                 return;
             }
